@@ -14,7 +14,7 @@ with Keyboard() as person:
     person.resume_session(FACTS["cookies"])
     assert person.find_element("css selector", "header .bar").size["height"] < 70, "the menu takes one line"
     person.press("Settings")
-    person.press("Notices")
+    person.press("Notifications")
     person.see("Nobody is notified of an outage yet", axe=True)
     person.fill("Addresses", ONCALL)
     person.fill("Minutes", "1")

@@ -144,7 +144,7 @@ def prove_domain(person):
 
 def name_relay(person):
     person.press("Name your mail server")
-    person.see("Where to relay")
+    person.see("Where to deliver")
     person.fill("Mail servers", FACTS["relay"])
     person.press("Save and check")
     # The default asks for TLS, which this server lacks.

@@ -24,11 +24,11 @@ pub(super) fn installed_node_file() -> Option<&'static str> {
 /// The options of every command that talks to a running cluster.
 #[derive(Args, Clone)]
 pub(super) struct Access {
-    /// The node file of any member; on a node, /etc/holdfast/node.toml by default
+    /// The configuration file of any member; on a node, /etc/holdfast/node.toml by default
     #[arg(long, env = "HOLDFAST_CONFIG", hide_default_value = true)]
     #[arg(default_value = installed_node_file(), required = installed_node_file().is_none())]
     pub(super) config: PathBuf,
-    /// The operator's certificate and key [default: pki/operator.pem beside the node file, or on a node in ~/.config/holdfast]
+    /// The operator's certificate and key [default: pki/operator.pem beside the configuration file, or on a node in ~/.config/holdfast]
     #[arg(long, env = "HOLDFAST_IDENTITY")]
     pub(super) identity: Option<PathBuf>,
     /// Print JSON
@@ -94,7 +94,7 @@ impl Access {
 pub(super) fn client(access: &Access) -> anyhow::Result<AdminClient> {
     let config = Config::load(&access.config).map_err(|error| match access.config.try_exists() {
         Err(_) if access.is_on_node() => anyhow!(
-            "this user may not read {INSTALLED_NODE_FILE}; use sudo, or name the node file of an operator's \
+            "this user may not read {INSTALLED_NODE_FILE}; use sudo, or name the configuration file of an operator's \
              bundle with --config or HOLDFAST_CONFIG"
         ),
         _ => error.into(),

@@ -26,8 +26,10 @@ use super::print;
 
 #[derive(Subcommand)]
 pub(super) enum BackupCommand {
-    /// Write routes, lists, customers, people, keys, revocations and the audit log into one file.
-    /// It has no mail and no learned model
+    /// Write the routes, lists, keys and audit log into one file, without mail.
+    ///
+    /// The file also has the revocations, and a hosted service's customers and people. It has no
+    /// learned model.
     Backup {
         /// Without a quorum, take what the answering node has, which may lack the last changes
         #[arg(long)]
@@ -35,8 +37,10 @@ pub(super) enum BackupCommand {
         #[command(flatten)]
         source: BackupFile,
     },
-    /// Load a backup into a cluster that has no routes or customers yet. Run it again to continue
-    /// after an interruption
+    /// Load a backup into a new cluster.
+    ///
+    /// The cluster must have no routes yet, and in a hosted service no customers. Run it again to
+    /// continue after an interruption.
     Restore(RestoreOptions),
 }
 
@@ -176,7 +180,7 @@ fn run_restore(options: &RestoreOptions) -> anyhow::Result<()> {
         return Ok(());
     }
     let question =
-        format!("Restore it into cluster {cluster}, in place of any staff and mailbox lists there?");
+        format!("Restore it into cluster {cluster}, in place of any staff and recipient lists there?");
     ensure!(
         options.yes || print::confirm(&question, false),
         "nothing was restored; --yes confirms in advance"

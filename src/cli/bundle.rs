@@ -27,7 +27,7 @@ pub(super) struct Options {
     /// The directory to fill [default: /etc/holdfast; for an operator's bundle ~/.config/holdfast]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Replace the installed certificates and their keys, and keep the node file and all other keys
+    /// Replace the installed certificates and their keys, and keep the configuration file and all other keys
     #[arg(long)]
     replace_certificates: bool,
 }

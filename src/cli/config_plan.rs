@@ -154,7 +154,7 @@ impl Plan {
             self.lines.push(format!("{} mailboxes.{}", mark(now, wanted), quoted(domain)));
             let Difference { added, removed, .. } = difference;
             self.losses.extend(match wanted {
-                None => Some(format!("removes the mailbox list of {domain}")),
+                None => Some(format!("removes the recipient list of {domain}")),
                 _ if removed.is_empty() => None,
                 _ => Some(format!("removes {} of the mailboxes of {domain}", removed.len())),
             });

@@ -121,7 +121,7 @@ pub(super) enum BuiltIn {
     OneWayLink(Options),
     /// Crash all nodes of a fleet's datacenter, and have another take over; needs HOLDFAST_FLEET
     DatacenterLoss(DatacenterOptions),
-    /// Crash all other datacenters, and have this one run alone; needs HOLDFAST_FLEET
+    /// Crash all other datacenters, and have this one run without remote copies; needs HOLDFAST_FLEET
     RunAlone {
         /// Agree that the whole fleet defers new mail until --alone-after has passed
         #[arg(long)]

@@ -158,7 +158,7 @@ pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
 fn print_fleet(survivor: &Survivor, copies_of: Option<&str>) {
     if let Some(home) = copies_of {
         println!("Takes the copies of the mail of {home}, and none of this node's own mail.");
-        return println!("  What {home} or its heir delivers arrives twice if you send it too.");
+        return println!("  What {home} or its successor delivers arrives twice if you send it too.");
     }
     let Some(copies) = survivor.copy_counts() else { return };
     println!("Its cluster is in a fleet. Mail that a takeover delivers arrives twice if you send it too.");

@@ -60,7 +60,7 @@ pub(super) enum FleetCommand {
         /// The cell whose copies it keeps, from 1 to 16. A cell has one cluster in each datacenter
         #[arg(long, value_name = "NUMBER", default_value_t)]
         cell: Cell,
-        /// Add it although its node files differ from the fleet's
+        /// Add it although its configuration files differ from the fleet's
         #[arg(long)]
         force: bool,
         /// Only check that it can be added
@@ -81,7 +81,8 @@ pub(super) enum FleetCommand {
     },
     /// Show each cluster's state, mail and copies
     Status {
-        /// Exit with 1 if a cluster is silent, alone or behind, or there is another problem
+        /// Exit with 1 if a cluster is unreachable, runs without remote copies or is behind, or there is
+        /// another problem
         #[arg(long)]
         check: bool,
         #[command(flatten)]
@@ -103,22 +104,22 @@ pub(super) enum FleetCommand {
         /// copies; 1m in a new fleet
         #[arg(long, value_name = "DURATION|never", value_parser = parse_timer)]
         alone_after: Option<Timer>,
-        /// Time after which a silent cluster of three is taken over without an operator; at least
+        /// Time after which an unreachable cluster of three is taken over without an operator; at least
         /// 15s, and 2m in a new fleet
         #[arg(long, value_name = "DURATION|never", value_parser = parse_timer)]
         take_over_after: Option<Timer>,
         #[command(flatten)]
         access: FleetAccess,
     },
-    /// Have another cluster deliver the mail of a silent one, and wait until it has adopted that mail
+    /// Have another cluster deliver the mail of an unreachable one, and wait until it has adopted it
     TakeOver {
-        /// The silent cluster's name
+        /// The unreachable cluster's name
         #[arg(required_unless_present = "datacenter")]
         name: Option<String>,
         /// Take over all clusters of this datacenter, each within its cell
         #[arg(long, value_name = "NAME", conflicts_with = "name")]
         datacenter: Option<String>,
-        /// Do without the witness, and make the cluster of --config the heir. Mail may be delivered
+        /// Do without the witness, and make the cluster of --config the successor. Mail may be delivered
         /// twice if the other clusters still run
         #[arg(long)]
         force: bool,
@@ -171,7 +172,7 @@ pub(super) enum FleetCommand {
     Remove {
         #[command(flatten)]
         choice: Choice,
-        /// Remove a silent cell whose disks are all gone, and give up its mail
+        /// Remove an unreachable cell whose disks are all gone, and give up its mail
         #[arg(long, requires = "cell", conflicts_with_all = ["name", "datacenter"])]
         force: bool,
         /// Do not ask at a terminal

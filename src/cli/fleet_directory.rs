@@ -40,7 +40,8 @@ impl FleetDirectory {
 
     /// Returns the access to the cluster `name`.
     pub(super) fn get(&self, name: &str) -> anyhow::Result<&Access> {
-        let missing = || format!("{} has no node file; {VARIABLE} {LAYOUT}", self.path.join(name).display());
+        let missing =
+            || format!("{} has no configuration file; {VARIABLE} {LAYOUT}", self.path.join(name).display());
         self.clusters.get(name).with_context(missing)
     }
 }

@@ -140,7 +140,7 @@ pub(super) fn run_alone(name: &str, yes: bool, dry_run: bool, given: &Access) ->
         let status = ask(&at, ShowFleet {})?;
         ensure!(
             status.asked == *own,
-            "this is {}; name a node file of {own} with --config, or set {VARIABLE}",
+            "this is {}; name a configuration file of {own} with --config, or set {VARIABLE}",
             status.asked
         );
         if let Some(other) = status.others(own).find(|it| it.is_working()) {

@@ -211,7 +211,7 @@ pub(super) fn remove(
     if choice.cell.is_some() && !dry_run && !given.json {
         println!(
             "Take their addresses out of the MX name and the load balancers.\n\
-             Stop their nodes and wipe their disks, which still hold customers' data. Keep their log stores running."
+             Stop their nodes and wipe their disks, which still hold customers' data. Keep their log archives running."
         );
     }
     Ok(())

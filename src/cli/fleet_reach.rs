@@ -84,7 +84,7 @@ impl Clients {
 fn why_unasked(unusable: &BTreeMap<String, String>, name: &str) -> String {
     match unusable.get(name) {
         Some(why) => format!("was not asked: {why}"),
-        None => format!("was not asked: {VARIABLE} has no subdirectory with its node file"),
+        None => format!("was not asked: {VARIABLE} has no subdirectory with its configuration file"),
     }
 }
 

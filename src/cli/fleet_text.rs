@@ -132,7 +132,7 @@ pub(super) fn added(line: &ClusterLine, needed: u64, status: &FleetStatus) -> St
         return done;
     } else if status.others(name).next().is_none() {
         return format!(
-            "{done}\nIt needs a keeper in another datacenter: holdfast fleet add NAME --cell {}",
+            "{done}\nIt needs a backup in another datacenter: holdfast fleet add NAME --cell {}",
             line.cell
         );
     }
@@ -212,7 +212,7 @@ pub(super) fn drained(changed: &Changed) -> String {
         Changed { leaves_one: true, .. } => format!(
             "{name} is drained. {heir} adopted {messages}.
 \
-             It is the only keeper: if it stops, {heir} refuses mail until it stands alone.
+             It is the only backup: if it stops, {heir} refuses mail until it runs without remote copies.
 \
              To end the drain: holdfast fleet open {name}"
         ),

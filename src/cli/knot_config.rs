@@ -14,7 +14,7 @@ const STORAGE: &str = "/var/lib/knot";
 
 #[derive(Args)]
 pub(super) struct KnotOptions {
-    /// A node file of this datacenter, with [fleet.dns]
+    /// A configuration file of this datacenter, with [fleet.dns]
     #[arg(long, env = "HOLDFAST_CONFIG")]
     config: PathBuf,
     /// A zone that holds the names; default: each name without its first label

@@ -299,7 +299,8 @@ fn choose(access: &Access, learned: Option<Learned>) -> anyhow::Result<Item<Mode
         } else {
             ""
         };
-        let name = if wanted == choice::SEED { "the seed".into() } else { format!("the model {wanted}") };
+        let name =
+            if wanted == choice::SEED { "the default model".into() } else { format!("the model {wanted}") };
         println!("{count} nodes use {name}.{rest}");
         print_unused(&report);
     }
@@ -315,12 +316,12 @@ pub(super) fn forget(access: &Access) -> anyhow::Result<()> {
 pub(super) fn show(access: &Access) -> anyhow::Result<()> {
     access.show(&access.call(calls::model_show())?, |report| {
         match report.choice.learned.as_ref().zip(report.choice.at) {
-            None => println!(
-                "The model is the shipped seed. Teach it your own mail with `holdfast filter learn`."
-            ),
+            None => {
+                println!("The default model is in use. Teach it your own mail with `holdfast filter learn`.")
+            }
             Some((it, at)) => {
                 let age = short_duration(clock::unix_s().saturating_sub(at.0));
-                let start = if it.from_seed { "the seed, " } else { "" };
+                let start = if it.from_seed { "the default model, " } else { "" };
                 println!("Model {}, {age} old, with {} weights.", report.version, number(it.weights));
                 println!(
                     "It was taught {start}{} ham and {} spam. On the fifth that was held back:\n",

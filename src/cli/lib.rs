@@ -102,8 +102,8 @@ use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use self::access::{Access, INSTALLED_NODE_FILE, installed_node_file};
 
-/// A mail relay whose queue is a replicated log: a message is acknowledged when two nodes hold it,
-/// and erased once it is delivered
+/// A replicated mail relay: it accepts a message once two nodes have it, and erases it after
+/// delivery
 #[derive(Parser)]
 #[command(name = "holdfast", version = version(), arg_required_else_help = true)]
 struct Cli {
@@ -113,28 +113,30 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a demonstration on this machine: three nodes relay mail while the leader is killed
+    /// Watch three nodes on this machine relay mail while the leader is killed
     Demo(demo::Options),
-    /// Write node files and certificates for a new cluster
+    /// Write configuration files and certificates for a new cluster
     Init(init::Options),
-    /// Put a bundle's node file and certificates in place on this machine
+    /// Install a bundle's configuration file and certificates on this machine
     Install(bundle::Options),
     /// Run a node in the foreground
     Run {
-        /// The node file
+        /// The configuration file
         #[arg(long, env = "HOLDFAST_CONFIG")]
         config: PathBuf,
     },
-    /// Tell what would keep a node from starting, or else print its effective settings
+    /// Check that a node would start, and print its effective settings
     Check {
-        /// The node file; on a node, /etc/holdfast/node.toml by default
+        /// The configuration file; on a node, /etc/holdfast/node.toml by default
         #[arg(long, env = "HOLDFAST_CONFIG", hide_default_value = true)]
         #[arg(default_value = installed_node_file(), required = installed_node_file().is_none())]
         config: PathBuf,
     },
-    /// Check a node's machine, its files and its peers. Exit with 1 if something fails
+    /// Check a node's machine, its files and its peers.
+    ///
+    /// Exit with 1 if something fails
     Doctor {
-        /// The node file
+        /// The configuration file
         #[arg(long, env = "HOLDFAST_CONFIG", default_value = INSTALLED_NODE_FILE)]
         config: PathBuf,
         /// Print JSON
@@ -155,23 +157,25 @@ enum Command {
     /// Manage the routes, which decide where a domain's mail goes
     #[command(subcommand)]
     Route(routes::RouteCommand),
-    /// Manage a domain's list of mailboxes, so that unknown recipients are refused at once
+    /// Manage a domain's recipient list, so that unknown addresses are refused
     #[command(subcommand)]
     Mailbox(mailboxes::MailboxCommand),
-    /// List, hold, retry, return and remove queued messages, like mailq, qshape and postsuper
+    /// List, hold, retry, return and remove queued messages.
+    ///
+    /// These commands do the work of mailq, qshape and postsuper.
     #[command(subcommand)]
     Queue(queue::QueueCommand),
     #[command(flatten)]
     Config(shared_config::ConfigCommand),
     #[command(flatten)]
     Backup(backup::BackupCommand),
-    /// Add, update and remove nodes, transfer leadership, and recover from a lost majority
+    /// Change the members or the leader, or recover from a lost majority
     #[command(subcommand)]
     Cluster(members::ClusterCommand),
     /// Prepare a new node, or take a node out of service and back
     #[command(subcommand)]
     Node(members::NodeCommand),
-    /// Join the clusters of several datacenters into a fleet, and take over when one is lost
+    /// Join datacenters into a fleet, and take over when one is lost
     #[command(subcommand)]
     Fleet(fleet::FleetCommand),
     /// Plan a rolling upgrade
@@ -186,10 +190,10 @@ enum Command {
     /// Create and list resellers
     #[command(subcommand)]
     Reseller(reseller::ResellerCommand),
-    /// List and run the directories that feed customers' mailbox lists
+    /// List and run the directories that feed customers' recipient lists
     #[command(subcommand)]
     Directory(directory::DirectoryCommand),
-    /// Run a log store; verify, export and destroy its archives
+    /// Run a log archive; verify, export and destroy its files
     #[command(subcommand)]
     Logs(logs::LogsCommand),
     /// Write signed answers to an auditor's questions
@@ -197,7 +201,7 @@ enum Command {
     /// Approve networks, resume senders and set limits for customers' outgoing mail
     #[command(subcommand)]
     Sending(sending::SendingCommand),
-    /// List, recover and discard the mail that the filter has quarantined
+    /// List, release and delete the mail that the filter has quarantined
     #[command(subcommand)]
     Quarantine(quarantine::QuarantineCommand),
     /// Teach the filter's model, try its rules on a corpus, or fit new scores
@@ -206,7 +210,9 @@ enum Command {
     /// Invite staff to the control panel
     #[command(subcommand)]
     Panel(panel::PanelCommand),
-    /// Hash a password from standard input, and print the line for a listener's `users` file
+    /// Hash a password for a listener's `users` file.
+    ///
+    /// Reads the password from standard input, and prints the line for that file.
     Password {
         /// The user's name
         name: String,
@@ -254,7 +260,7 @@ enum TlsCommand {
         /// Also print the record of this certificate, ahead of a rollover
         #[arg(long)]
         next: Option<PathBuf>,
-        /// The node file; on a node, /etc/holdfast/node.toml by default
+        /// The configuration file; on a node, /etc/holdfast/node.toml by default
         #[arg(long, env = "HOLDFAST_CONFIG", hide_default_value = true)]
         #[arg(default_value = installed_node_file(), required = installed_node_file().is_none())]
         config: PathBuf,

@@ -23,27 +23,27 @@ use super::logs_stores::{Gateway, NO_STORE};
 
 #[derive(Subcommand)]
 pub(super) enum LogsCommand {
-    /// Run a store, which fetches a cluster's logs and archives them
+    /// Run a log archive, which fetches a cluster's logs and keeps them
     Run {
-        /// The store's settings
+        /// The log archive's settings
         #[arg(long, default_value = "/etc/holdfast-logs/logs.toml")]
         config: PathBuf,
     },
-    /// Show the stores. Exit with 1 unless each cluster has one, and all work
+    /// Show the log archives. Exit with 1 unless each cluster has one, and all work
     Status {
         #[command(flatten)]
         access: FleetAccess,
     },
-    /// Read all archives back, and name what is damaged or missing
+    /// Read all archived files back, and name what is damaged or missing
     Verify {
         #[command(flatten)]
         access: FleetAccess,
     },
     /// Show or change a customer's retention, legal hold and leaving
     Retention(RetentionOptions),
-    /// Write all of a customer's archives into one tar file, with a key for that customer
+    /// Write all of a customer's archived logs into one tar file, with a key for that customer
     Export(logs_export::Options),
-    /// Remove a customer that left 30 days ago, with its logs and keys in all stores
+    /// Remove a customer that left 30 days ago, with its logs and keys in all log archives
     Destroy {
         /// The customer's id
         customer: String,
@@ -53,9 +53,9 @@ pub(super) enum LogsCommand {
         #[command(flatten)]
         access: FleetAccess,
     },
-    /// Stop expecting a store that is gone for good. Its archives stay, and no longer expire
+    /// Stop expecting a log archive that is gone for good. Its files stay, and no longer expire
     Forget {
-        /// The store's name
+        /// The log archive's name
         store: String,
         #[command(flatten)]
         access: FleetAccess,
@@ -130,7 +130,7 @@ fn status(access: &Access) -> anyhow::Result<()> {
     ensure!(!all.stores.is_empty(), NO_STORE);
     ensure!(
         all.without_store.is_empty(),
-        "no store fetches the logs of {}",
+        "no log archive fetches the logs of {}",
         Some(listed(&all.without_store)).filter(|it| !it.is_empty()).unwrap_or("this cluster".into())
     );
     ensure!(all.is_good(), "logs are not being kept as promised");
@@ -160,7 +160,7 @@ fn verify(access: &Access) -> anyhow::Result<()> {
     });
     ensure!(
         failed.is_empty(),
-        "the archives of {} did not pass. Start a store that does not answer; restore a damaged file from a backup",
+        "the archives of {} did not pass. Start a log archive that does not answer; restore a damaged file from a backup",
         listed(&failed)
     );
     Ok(())

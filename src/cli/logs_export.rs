@@ -42,7 +42,7 @@ pub(super) struct Options {
     /// The file to write [default: logs-CUSTOMER.tar]
     #[arg(long)]
     out: Option<PathBuf>,
-    /// Go on without a silent store or a damaged archive, and name them in the export
+    /// Go on without an unreachable log archive or a damaged file, and name them in the export
     #[arg(long)]
     partial: bool,
     #[command(flatten)]
@@ -124,9 +124,9 @@ impl Export<'_> {
         if let Err(why) = &result {
             ensure!(
                 self.options.partial,
-                "the store {store}: {why:#}. Nothing was written; --partial exports the rest"
+                "the log archive {store}: {why:#}. Nothing was written; --partial exports the rest"
             );
-            self.left_out.push(format!("the store {store}: {why:#}"));
+            self.left_out.push(format!("the log archive {store}: {why:#}"));
         }
         Ok(result.ok())
     }

@@ -16,7 +16,7 @@ use super::access::Access;
 use super::fleet_reach::{Reach, Site};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-pub(super) const NO_STORE: &str = "there is no log store; log-store.md in the manual sets one up";
+pub(super) const NO_STORE: &str = "there is no log archive; log-store.md in the manual sets one up";
 
 /// The cluster through which the stores are reached.
 pub(super) struct Gateway(Site);

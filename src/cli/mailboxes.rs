@@ -355,7 +355,7 @@ fn listed_domain(access: &Access, domain: &str) -> anyhow::Result<CurrentList> {
         if let Some(main) = main {
             bail!("{} is an alias, and has the list of {main}: name that domain", present.domain);
         }
-        bail!("{} has no list of mailboxes: load one with `holdfast mailbox load`", present.domain);
+        bail!("{} has no recipient list: load one with `holdfast mailbox load`", present.domain);
     }
     Ok(present)
 }

@@ -34,7 +34,7 @@ pub(super) struct NewNode {
     /// The node that it replaces, whose labels it inherits
     #[arg(long, value_name = "ID")]
     in_place_of: Option<u64>,
-    /// The running member whose settings it gets [default: that of the node file, or else another]
+    /// The running member whose settings it gets [default: that of the configuration file, or else another]
     #[arg(long, value_name = "ID")]
     like: Option<u64>,
     /// Label of its power feed
@@ -43,10 +43,10 @@ pub(super) struct NewNode {
     /// Label of its network
     #[arg(long, required_unless_present = "in_place_of")]
     network: Option<String>,
-    /// The directory with ca.crt and ca.key [default: pki beside the node file]
+    /// The directory with ca.crt and ca.key [default: pki beside the configuration file]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// The archive to write [default: node-ID.tar beside the node file]
+    /// The archive to write [default: node-ID.tar beside the configuration file]
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]
@@ -74,7 +74,11 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
         Ok(ip) => (ip.to_string(), None),
         Err(_) => route_host(&new.host)?,
     };
-    ensure!(port.is_none(), "--host {}: leave the port out; ports come from the node file", new.host);
+    ensure!(
+        port.is_none(),
+        "--host {}: leave the port out; ports come from the configuration file",
+        new.host
+    );
     let status = access.call(ShowStatus {})?.typed;
     let mut peers = peers_of(&status).context("the leader is too old to name the members' addresses")?;
     let pki = new.dir.clone().unwrap_or_else(|| access.config.with_file_name("pki"));
@@ -249,7 +253,7 @@ fn print_steps(new: &NewNode, archive: &Path, origin: &str, needed: &[Needed], c
         "wrote {} with the settings of {origin}; it holds the private key of node {id}\n",
         archive.display()
     );
-    println!("On {host}, in the directory for the node file:");
+    println!("On {host}, in the directory for the configuration file:");
     println!("  tar xf {}", shell_word(&archive.file_name().unwrap_or_default().to_string_lossy()));
     println!("  # review hostname, listen, bind, public_addresses and any [fleet] public in node-{id}.toml");
     for Needed { file, source, must_match, is_at_rest_key, is_socket } in needed {

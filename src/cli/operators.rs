@@ -25,7 +25,7 @@ pub(super) enum OperatorCommand {
         /// The name for the audit log. Without one, write operator.pem for the admin `operator`
         #[arg(value_parser = parse_name)]
         name: Option<String>,
-        /// read: change nothing; queue: also change queued mail and pause domains; admin: everything; monitor: only metrics without domains; logs: a log store [default: read]
+        /// read: change nothing; queue: also change queued mail and pause domains; admin: everything; monitor: only metrics without domains; logs: a log archive [default: read]
         #[arg(long, requires = "name")]
         role: Option<Role>,
         /// Mark the certificate as a US person's
@@ -160,7 +160,7 @@ fn print_new_revocation(site: &Site, new: &NewRevocation) {
     print_revocation(site, &new.operator);
     for id in &new.pending_nodes {
         eprintln!(
-            "note: node {id}{} is away or behind, and accepts them until it has caught up",
+            "note: node {id}{} is unreachable or behind, and accepts them until it has caught up",
             place(site)
         );
     }

@@ -27,7 +27,7 @@ pub(super) enum PkiCommand {
         /// Renew every node, and every operator's file beside ca.key
         #[arg(long, conflicts_with = "node")]
         all: bool,
-        /// The node to renew [default: that of the node file]
+        /// The node to renew [default: that of the configuration file]
         #[arg(long, value_name = "ID")]
         node: Option<u64>,
         #[command(flatten)]
@@ -66,7 +66,7 @@ pub(super) enum PkiCommand {
 
 #[derive(Args)]
 pub(super) struct Location {
-    /// The directory with ca.crt and ca.key [default: pki beside the node file]
+    /// The directory with ca.crt and ca.key [default: pki beside the configuration file]
     #[arg(long)]
     dir: Option<PathBuf>,
     #[command(flatten)]

@@ -258,12 +258,12 @@ impl Change<'_> {
         for (site, counts) in self.reach.sites.iter().zip(counts) {
             for keeper in &counts.lagging_keepers {
                 let home = site.name();
-                gaps.push(format!("the keeper {keeper} has not confirmed the changes of {home}; it gets them when it answers, but a takeover before that may undo them"));
+                gaps.push(format!("the backup datacenter {keeper} has not confirmed the changes of {home}; it gets them when it answers, but a takeover before that may undo them"));
             }
         }
         if unreached > 0 {
             let messages = counted(unreached, "selected message");
-            gaps.push(format!("{messages} of {} cannot be {participle} now; run this again when that mail has a home that answers", listed(homes)));
+            gaps.push(format!("{messages} of {} cannot be {participle} now; run this again when the datacenter that owns that mail answers", listed(homes)));
         } else if self.named_count() == 0 || missing > 0 {
             let silent = self.reach.silent.iter().filter(|silent| !silent.is_lost);
             gaps.extend(

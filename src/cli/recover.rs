@@ -102,7 +102,7 @@ fn print_plan(plan: &Plan) {
     print_uncommitted(plan.uncommitted);
     if plan.damaged > 0 {
         println!(
-            "Gives up {}, named above. Senders get no notice.",
+            "Gives up {}, named above. Senders get no bounce.",
             counted(plan.damaged, "damaged message")
         );
     }
@@ -114,7 +114,7 @@ fn print_fleet(plan: &Plan) {
         counted(plan.copies, "message")
     );
     println!(
-        "  If a keeper knows more than this node, the heir takes this cluster's mail over, and none is missing."
+        "  If a backup datacenter knows more than this node, the successor takes this cluster's mail over, and none is missing."
     );
     if !plan.left_to_fleet.is_empty() {
         let messages = counted(plan.left_to_fleet.len(), "message");

@@ -38,12 +38,12 @@ pub(super) fn check(domain: &str, access: &Access) -> anyhow::Result<ExitCode> {
     if access.json {
         println!("{}", json!(AllNodes { verdict, node: leader, other_nodes: &others }));
     } else {
-        let way = if checked.detour.is_some() { "without a detour, " } else { "" };
+        let way = if checked.detour.is_some() { "directly from here, " } else { "" };
         println!("{way}{}", verdict_line(&checked));
         others.iter().for_each(|other| println!("{}", other.line()));
         checked.other_datacenters.iter().for_each(|other| println!("{}", datacenter_line(other)));
         if let Some(datacenter) = &checked.detour {
-            println!("for now, its mail takes a detour through {datacenter}");
+            println!("for now, its mail is delivered through {datacenter}");
         }
     }
     let mut verdicts = others.iter().filter_map(|other| other.verdict).chain([checked.verdict]);
@@ -111,7 +111,7 @@ pub(super) fn set_pause(domain: &str, because: Option<String>, access: &Access) 
         (false, None) => println!("{domain} is resumed"),
     });
     if pauses && !set.routed && !domain.starts_with(['.', '*']) {
-        eprintln!("{domain}: it has no route, so only relayed mail and notices are held; is the name right?");
+        eprintln!("{domain}: it has no route, so only relayed mail and bounces are held; is the name right?");
     }
     Ok(())
 }
@@ -147,7 +147,7 @@ fn datacenter_line(check: &DatacenterCheck) -> String {
         Some(false) => format!("from {datacenter} ({addresses}), it would not go: {}", or_dash(why.as_ref())),
         None => format!(
             "{datacenter} was not checked: {}",
-            why.as_deref().unwrap_or("it is silent, or the fleet is not upgraded yet")
+            why.as_deref().unwrap_or("it is unreachable, or the fleet is not upgraded yet")
         ),
     }
 }

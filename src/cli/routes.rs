@@ -127,10 +127,10 @@ pub(super) struct SetOptions {
     /// Stop greylisting
     #[arg(long)]
     no_greylist: bool,
-    /// Time that mail may wait, such as 15d, or `default` for the lifetime in the node file
+    /// Time that mail may wait, such as 15d, or `default` for the lifetime in the configuration file
     #[arg(long)]
     lifetime: Option<String>,
-    /// Most concurrent connections, or `default` for the limit in the node file
+    /// Most concurrent connections, or `default` for the limit in the configuration file
     #[arg(long, value_name = "N", value_parser = count_limit)]
     max_connections: Option<Limit>,
     /// Most messages on one connection, or `default` for no limit

@@ -36,7 +36,7 @@ pub(super) struct MessageSelection {
     /// Messages with a pending recipient in this domain; a change affects only those recipients
     #[arg(long, value_name = "DOMAIN")]
     to_domain: Option<String>,
-    /// Messages from this address or @domain; '<>' selects notices
+    /// Messages from this address or @domain; '<>' selects bounces and other DSNs
     #[arg(long)]
     from: Option<String>,
     /// Messages from a client with this address, or in this network
@@ -58,7 +58,8 @@ pub(super) struct MessageSelection {
     #[arg(long, value_name = "SIZE")]
     smaller_than: Option<String>,
     /// Messages in this state: deferred (an attempt failed temporarily), held (on hold, paused, or
-    /// without a route or a fleet's lease), stranded (being taken over), or active (all others, even if their host is down)
+    /// without a route or a fleet's lease), stranded (awaiting takeover), or active (all others, even if
+    /// their host is down)
     #[arg(long)]
     state: Option<String>,
     /// All messages

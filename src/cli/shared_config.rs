@@ -32,20 +32,23 @@ const LOSSES_SHOWN_MAX: usize = 20;
 
 #[derive(Subcommand)]
 pub(super) enum ConfigCommand {
-    /// Print the routes, pauses and mailbox lists as a file for `diff` and `apply`
+    /// Print the routes, pauses and recipient lists as a file for `diff` and `apply`
     Export {
         #[command(flatten)]
         access: Access,
     },
-    /// Show how a file differs from the cluster's routes, pauses and lists. Exit with 1 if it does
+    /// Show how a file differs from the cluster's routes, pauses and recipient lists.
+    ///
+    /// Exit with 1 if it differs
     Diff {
         /// The file; - reads standard input
         file: PathBuf,
         #[command(flatten)]
         access: Access,
     },
-    /// Make the routes, pauses and mailbox lists match a file, in one atomic step. At a terminal,
-    /// ask before anything is removed or overwritten
+    /// Make the routes, pauses and recipient lists match a file.
+    ///
+    /// The change is one atomic step. At a terminal, it asks before it removes or overwrites anything.
     Apply {
         /// The file; - reads standard input
         file: PathBuf,
@@ -210,7 +213,7 @@ fn show(plan: &Plan, dry_run: Option<bool>, json: bool) {
 
 fn print_result(plan: &Plan, dry_run: bool) {
     let ConfigRequest { routes, pauses, mailboxes, .. } = &plan.request;
-    let counts = [(routes.len(), "route"), (pauses.len(), "pause"), (mailboxes.len(), "mailbox list")];
+    let counts = [(routes.len(), "route"), (pauses.len(), "pause"), (mailboxes.len(), "recipient list")];
     let changed =
         counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count, noun));
     match (dry_run, Vec::from_iter(changed).join(", ")) {

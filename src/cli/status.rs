@@ -176,7 +176,7 @@ fn print_notes(node: &Node) {
             0 => String::new(),
             bytes => format!("; {} MiB are not yet", bytes >> 20),
         };
-        println!("     sealed with the at-rest key {key}{others}");
+        println!("     encrypted with the at-rest key {key}{others}");
     }
 }
 

@@ -34,7 +34,9 @@ const RECEIPT_BYTES_MAX: u64 = 512 << 20;
 
 #[derive(Subcommand)]
 pub(super) enum TraceCommand {
-    /// Tell what became of a message, from the records of all nodes. Exit with 1 if none is found
+    /// Tell what became of a message, from the records of all nodes.
+    ///
+    /// Exit with 1 if none is found
     Trace(TraceOptions),
     /// Check receipts that `trace --receipt` wrote
     #[command(subcommand)]
@@ -75,7 +77,7 @@ pub(super) struct VerifyOptions {
     /// Trust the authority whose certificate has this SHA-256. May be repeated
     #[arg(long, value_name = "SHA256", value_parser = fingerprint)]
     ca_fingerprint: Vec<[u8; 32]>,
-    /// Without --ca and --ca-fingerprint, trust this node file's cluster authority and its retired ones,
+    /// Without --ca and --ca-fingerprint, trust this configuration file's cluster authority and its retired ones,
     /// and those of each cluster in HOLDFAST_FLEET
     #[arg(long, env = "HOLDFAST_CONFIG")]
     config: Option<PathBuf>,

@@ -195,7 +195,7 @@ mod tests {
         };
         assert_eq!(plan("new", Some(0)), (true, String::new(), String::new()));
         assert_eq!(plan("old", Some(0)), (false, "lv".into(), String::new()));
-        assert_eq!(plan("new", None), (false, "lv".into(), "lv is silent".into()));
+        assert_eq!(plan("new", None), (false, "lv".into(), "lv is unreachable".into()));
     }
 
     #[test]
@@ -221,7 +221,7 @@ mod tests {
             wait_for(["old", "old", "new", "old"], "")
                 .ends_with("cell 2, but lv2 does not run it on all nodes")
         );
-        assert!(wait_for(["old", "old", "new", "new"], "la2").ends_with("cell 2, but la2 is silent"));
+        assert!(wait_for(["old", "old", "new", "new"], "la2").ends_with("cell 2, but la2 is unreachable"));
     }
 
     #[test]

@@ -94,7 +94,7 @@ pub(super) async fn take_over(
     let name = context.name_of(home);
     if !context.keepers().contains(&home) {
         return Err(format!(
-            "{name} is no keeper of this cluster; run this with the --config of a living one of its cell"
+            "{name} is not a backup of this cluster; run this with the --config of a living one of its cell"
         ));
     }
     let before = reports(context);
@@ -213,7 +213,7 @@ pub(super) async fn hand_over(
             least = left;
             deadline = clock::after(STALL_TIMEOUT);
         } else if clock::now() > deadline {
-            let who = if behind.is_empty() { "the keepers".into() } else { behind.join(" and ") };
+            let who = if behind.is_empty() { "the backup datacenters".into() } else { behind.join(" and ") };
             return Err(format!(
                 "{who} did not take all copies, so nothing was handed over; see `holdfast fleet status`"
             ));
@@ -269,7 +269,7 @@ async fn wait_for_adoption(
         } else if clock::now() > deadline {
             let is_own = context.view(|fleet| fleet.own) == Some(home);
             let remedy = if !is_own && is_witness_gone(context, home) {
-                "add --force if a keeper is gone"
+                "add --force if a backup datacenter is gone"
             } else {
                 "run the command again"
             };

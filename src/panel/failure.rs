@@ -33,7 +33,7 @@ kinds! {
     TooSlow 408 "too-slow" "Request too slow" "The body did not arrive in time.",
     Refused 409 "refused" "Not possible" "A rule forbids the change in the present state; `detail` names it.",
     Changed 412 "changed" "Changed meanwhile" "`If-Match` is not the present version. Read the object again.",
-    TooLarge 413 "too-large" "Request too large" "The body exceeds 64 KiB, or 32 MiB for a list of mailboxes.",
+    TooLarge 413 "too-large" "Request too large" "The body exceeds 64 KiB, or 32 MiB for a recipient list.",
     UnsupportedType 415 "unsupported-type" "Wrong content type" "The operation does not take this `Content-Type`.",
     Invalid 422 "invalid" "Invalid input" "Fields or parameters are wrong; `errors` names them.",
     VersionRequired 428 "version-required" "Version required" "The change needs `If-Match`.",

@@ -19,7 +19,7 @@ pub(crate) fn missing(clusters: &[String]) -> Markup {
 pub(super) fn domain_card(flow: &Flow) -> Markup {
     let body = html! {
         (last_day(flow))
-        p.small.muted { "Accepted and Delivered also count test messages and our own notices." }
+        p.small.muted { "Accepted and Delivered also count test messages and our own bounces and notifications." }
     };
     ui::card("Mail in the last 24 hours", body)
 }

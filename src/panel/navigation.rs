@@ -76,7 +76,7 @@ const CUSTOMER: [Group; 5] = [
             ("People", "/people", PeopleManage),
             ("Single sign-on", "/sso", PeopleManage),
             ("API keys", "/keys", KeysManage),
-            ("Notices", "/notices", SettingsView),
+            ("Notifications", "/notices", SettingsView),
             ("Usage", "/settings/usage", SettingsView),
             ("Reseller", "/settings/reseller", SettingsView),
             ("Leave", "/settings/leave", SettingsView),
@@ -89,7 +89,7 @@ const DOMAIN: [Group; 5] = [
         "Incoming mail",
         &[
             ("Start", "/start", DomainView),
-            ("Relay", "/relay", RouteView),
+            ("Destination server", "/relay", RouteView),
             ("Mailboxes", "/mailboxes", MailboxesView),
             ("Test mail", "/test-mail", RouteView),
         ],

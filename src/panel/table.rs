@@ -56,7 +56,7 @@ fn add_description(routes: &mut Routes) {
     let body = reference::render(&description);
     let handler = Handler::Page(Box::new(move |_| {
         let screen = Screen::new("API reference", body.clone())
-            .lead("Manage domains, relays, mailboxes and people from your own programs.")
+            .lead("Manage domains, destination servers, mailboxes and people from your own programs.")
             .actions(ui::link_button(openapi::PATH, "OpenAPI description"));
         Box::pin(ready(screen.ok()))
     }));

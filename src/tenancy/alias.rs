@@ -66,7 +66,7 @@ pub fn following(
             format!("the domain {main} is itself an alias; choose {further}")
         }
         Some(settings) if !settings.hosts.is_empty() => return Ok(settings.for_alias_of(main)),
-        _ => format!("the domain {main} has no relay to follow; name its mail server first"),
+        _ => format!("the domain {main} has no destination server to follow; name its mail server first"),
     })
 }
 

@@ -127,7 +127,11 @@ impl DomainStatus {
             return Ok(Self::new(MailState::Setup, "Not verified", "The domain is not verified yet."));
         }
         let Some((_, entry)) = view.queue().route(&claim.name).filter(|(name, _)| *name != "*") else {
-            return Ok(Self::new(MailState::Setup, "Needs a relay", "No mail server is named yet."));
+            return Ok(Self::new(
+                MailState::Setup,
+                "Needs a destination server",
+                "No mail server is named yet.",
+            ));
         };
         let unscanned =
             entry.route.as_ref().filter(|it| it.filter && faults.lacks_scanner[it.filter_profile as usize]);

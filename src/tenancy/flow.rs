@@ -76,7 +76,7 @@ impl WaitReason {
     pub fn label(self) -> &'static str {
         match self {
             WaitReason::Queued => "Waits for its turn",
-            WaitReason::Held => "Held until a relay is set",
+            WaitReason::Held => "Held until a destination server is set",
             WaitReason::Paused => "Delivery is paused",
             WaitReason::Deferred => "The server asks us to try later",
             WaitReason::Refused => "The server refuses all mail",

@@ -11,7 +11,7 @@ const PORTS: [u16; 13] = [2501, 2502, 2503, 2511, 2512, 2513, 2521, 2522, 2523, 
 
 /// Output that the page must show, and that each command shown with it must print.
 const ESSENTIAL: [&str; 13] = [
-    "wrote 3 node files to cluster",
+    "wrote 3 configuration files to cluster",
     "node role         healthy  power  network",
     "was: no route",
     "now: example.org  to 127.0.0.1:",

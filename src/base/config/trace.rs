@@ -26,7 +26,7 @@ impl TraceSection {
     /// Returns the key of an invalid setting, and the remedy.
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
         if self.max_bytes.0 < 1 << 20 {
-            let remedy = "must be at least 1MiB; to turn the journal off, set keep = \"0s\"";
+            let remedy = "must be at least 1MiB; to keep no trace data, set keep = \"0s\"";
             return Err(("trace.max_bytes", remedy.into()));
         }
         Ok(())

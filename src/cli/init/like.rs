@@ -26,7 +26,7 @@ impl Model {
 
     /// Adds the member's common settings to the file `text` of node `id` on `host`.
     pub(super) fn apply(&self, text: &str, datacenter: &str, id: u64, host: &str) -> anyhow::Result<String> {
-        let peers = Config::parse("the new node file", text, Path::new(""))?.cluster.peers;
+        let peers = Config::parse("the new configuration file", text, Path::new(""))?.cluster.peers;
         let adapted = Template::new(&self.0.text, &[], id, host)?.node_file(&peers)?;
         let (mut file, model): (Table, Table) = (toml::from_str(text)?, toml::from_str(&adapted)?);
         for (section, keys) in &model {
@@ -68,7 +68,7 @@ impl Model {
     pub(super) fn print_needs(&self, texts: &[String]) -> anyhow::Result<()> {
         let mut files = BTreeSet::new();
         for text in texts {
-            let mut config = Config::parse("the new node file", text, Path::new(""))?;
+            let mut config = Config::parse("the new configuration file", text, Path::new(""))?;
             let data_dir = config.node.data_dir.clone();
             let is_missing = |path: &Path| {
                 path != data_dir

@@ -173,7 +173,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if options.has_bundles() {
         bundle::write_all(&options.dir, &Vec::from_iter(nodes.iter().map(|n| n.id)))?;
     }
-    println!("cluster {cluster}: wrote {} node files to {}", nodes.len(), options.dir.display());
+    println!("cluster {cluster}: wrote {} configuration files to {}", nodes.len(), options.dir.display());
     if nodes.len() == 1 {
         eprintln!("holdfast: warning: {ONE_NODE}");
     }

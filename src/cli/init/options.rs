@@ -61,7 +61,7 @@ pub(crate) struct Options {
     /// The region in which the cluster stores mail; a fleet refuses a cluster of another region
     #[arg(long, value_name = "NAME", requires = "fleet", value_parser = parse_name)]
     pub region: Option<String>,
-    /// Take the region and all other common settings from the running cluster of this node file
+    /// Take the region and all other common settings from the running cluster of this configuration file
     #[arg(long, value_name = "NODE_FILE", requires = "fleet", conflicts_with_all = ["region", "postmaster"])]
     pub like: Option<PathBuf>,
     #[command(flatten)]
@@ -112,10 +112,10 @@ impl Options {
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ServiceOptions {
     /// Set up the whole service under this domain, which serves nothing else: panel, signing, sending,
-    /// filter, encryption, backup and log store, with their keys, DNS records and firewall
+    /// filter, encryption, backup and log archive, with their keys, DNS records and firewall
     #[arg(long, value_name = "NAME", value_parser = parse_domain, conflicts_with_all = ["no_panel", "like"])]
     pub domain: Option<String>,
-    /// The machine for log store, backups and monitoring, as HOST or HOST,public=ADDRESS
+    /// The machine for log archive, backups and monitoring, as HOST or HOST,public=ADDRESS
     #[arg(long, value_name = "HOST", requires_all = ["domain", "node"])]
     pub store: Option<String>,
     /// A mail server outside the service, which takes the alerts for the postmaster

@@ -125,7 +125,7 @@ impl<'a> Service<'a> {
             let shares_host = self.machines[..at].iter().any(|other| other.host == machine.host);
             ensure!(
                 !shares_host || !self.options.has_inventory(),
-                "two machines would be at {}; give each node and each store its own",
+                "two machines would be at {}; give each node and each log archive its own",
                 machine.host
             );
         }
@@ -138,7 +138,7 @@ impl<'a> Service<'a> {
         merge(&mut file, &self.common.holdfast_settings);
         merge(&mut file, &self.own[index]);
         let text = format!("{}\n\n{}", text.lines().next().unwrap_or_default(), toml::to_string(&file)?);
-        let config = Config::parse("the new node file", &text, Path::new(""))?;
+        let config = Config::parse("the new configuration file", &text, Path::new(""))?;
         ensure!(config.clashing_addresses().is_none(), "two of the service's ports are the same; change one");
         Ok(text)
     }
@@ -259,7 +259,7 @@ impl<'a> Service<'a> {
         println!("2. Publish the DNS records in {}", home.join(ZONE_FILE).display());
         let config = dir.join(format!("node-{}.toml", self.nodes[0].id)).display().to_string();
         if !self.options.has_inventory() {
-            println!("3. Start each node with its file, and then the log store:");
+            println!("3. Start each node with its file, and then the log archive:");
             println!("     holdfast run --config {config}");
             println!("     holdfast logs run --config {}", dir.join("logs.toml").display());
         } else {
@@ -279,7 +279,7 @@ impl<'a> Service<'a> {
             eprintln!("warning: the playbook needs this directory under the name {datacenter}; rename it");
         }
         if self.options.has_inventory() && self.options.service.store.is_none() {
-            eprintln!("warning: without --store, {datacenter} gets no log store, backups or monitoring");
+            eprintln!("warning: without --store, {datacenter} gets no log archive, backups or monitoring");
         }
     }
 }

@@ -60,7 +60,7 @@ pub(super) fn text(
     }
     zone += "\n; The SPF record that customers include.\n";
     zone += &txt(&format!("_spf.{domain}"), &spf("", &nodes));
-    zone += "\n; The service's own mail: notices, invitations and alerts.\n";
+    zone += "\n; The service's own mail: bounces, notifications, invitations and alerts.\n";
     zone += &txt(&format!("_dmarc.{domain}"), "v=DMARC1; p=reject");
     if !is_new {
         zone += "; Keep the records that `holdfast dkim show` prints. Before the first start, that is this one:\n; ";

@@ -37,7 +37,7 @@ impl Operation for InviteStaff {
 
     async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
         if context.service.settings().site.url.is_empty() {
-            let remedy = "the node that answered has no panel: set `listen` in [panel] of its node file, and restart it";
+            let remedy = "the node that answered has no panel: set `listen` in [panel] of its configuration file, and restart it";
             return Err(OperationError::Refused(remedy.into()));
         }
         let (role, word) = self.role();

@@ -240,8 +240,10 @@ impl<'a> Members<'a> {
             }
         }
         if differing_settings(&statuses).is_some() {
-            findings
-                .push("The node files differ in settings that all must share. See `holdfast status`.".into());
+            findings.push(
+                "The configuration files differ in settings that all must share. See `holdfast status`."
+                    .into(),
+            );
         }
         if let Some(drill) = last_drill.filter(|drill| drill.verdict == Verdict::Broken) {
             findings.push(format!("The last drill, {}, broke a promise.", drill.drill));
@@ -357,7 +359,11 @@ mod tests {
                 Health::Degraded,
                 "Node 1 accepts no mail: drained",
             ),
-            (judge(|it| it.config_hash.push('x'), Verdict::Kept), Health::Degraded, "node files differ"),
+            (
+                judge(|it| it.config_hash.push('x'), Verdict::Kept),
+                Health::Degraded,
+                "configuration files differ",
+            ),
             (
                 judge(|it| it.stalled_s = Some(20), Verdict::Kept),
                 Health::NotDelivering,

@@ -71,7 +71,7 @@ fn condition(
     match SettingsReport::of(number, report) {
         _ if report.leader.is_none() => fault(false, "has no leader"),
         _ if !is_accepting(report) => fault(false, "refuses new mail"),
-        _ if report.is_alone => fault(true, "stands alone, so its new mail has no copy"),
+        _ if report.is_alone => fault(true, "runs without remote copies of its new mail"),
         Some(settings) if settings.is_current => (true, false, None),
         _ => fault(true, "may lack the latest settings, and defers unknown recipients"),
     }

@@ -152,7 +152,7 @@ pub(super) fn write_route(
     let only_if = match tx.queue().routes().get(&domain) {
         Some(entry) if entry.route.is_some() => Some(entry.made_by),
         Some(_) => return Err(ServiceError::Refused(HELD.into())),
-        None => return Err(ServiceError::Refused("Set the domain's relay first.".into())),
+        None => return Err(ServiceError::Refused("Set the domain's destination server first.".into())),
     };
     tx.set_route(RouteWrite { domain, change: RouteChange::Set(settings.clone()), only_if });
     Ok(())

@@ -97,8 +97,7 @@ fn listed_names(
     let read = |typed: &String| {
         let name = name_in(typed, &owner.domain)
             .map_err(|why| ServiceError::invalid(field, sentence(&why.to_string())))?;
-        let fault =
-            format!("{} is not in the list of mailboxes. Add it first.", address(&name, &owner.domain));
+        let fault = format!("{} is not in the recipient list. Add it first.", address(&name, &owner.domain));
         addresses::is_listed(view, owner, &name).then_some(name).ok_or(ServiceError::invalid(field, fault))
     };
     typed.iter().map(read).collect()

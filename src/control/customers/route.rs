@@ -443,7 +443,7 @@ fn objection(check: &FinishedCheck, waiting: u64) -> Option<String> {
     let recipients =
         if waiting == 1 { "1 recipient".into() } else { format!("{} recipients", thousands(waiting)) };
     Some(format!(
-        "The relay is not saved, because {host} refuses your mail: \"{reply}\". Mail for {recipients} waits \
+        "The destination server is not saved, because {host} refuses your mail: \"{reply}\". Mail for {recipients} waits \
          with us. It would go to this server at once, and might be returned to its senders."
     ))
 }

@@ -186,7 +186,7 @@ impl Caller {
 
 /// Returns the refusal of an act that needs a route.
 pub(super) fn no_route() -> ServiceError {
-    ServiceError::Refused("This domain has no active relay. Name your mail server first.".into())
+    ServiceError::Refused("This domain has no active destination server. Name your mail server first.".into())
 }
 
 /// Lists addresses that the server took before, then that of a waiting mail, then listed ones.

@@ -149,8 +149,7 @@ fn recipient(view: &View<'_>, domain: &str, typed: &str) -> ServiceResult<Mailbo
     };
     let is_by_list = own_route(view, domain).is_none_or(|it| it.recipient_check == RecipientCheck::List);
     if is_by_list && view.queue().lookup_mailbox(&to) == MailboxLookup::Missing {
-        let remedy =
-            format!("{to} is not in your list of mailboxes, so we refuse mail for it. Add it first.");
+        let remedy = format!("{to} is not in your recipient list, so we refuse mail for it. Add it first.");
         return Err(ServiceError::invalid("to", remedy));
     }
     Ok(to)

@@ -45,12 +45,12 @@ pub(super) fn complete(queue: &Queue, change: &mut ConfigChange) -> Result<(), O
         }
         if queue.mailbox_lists().contains_key(name) && !change.mailboxes.contains_key(name) {
             return refused(format!(
-                "{name} has a mailbox list, and an alias has none: delete the list first"
+                "{name} has a recipient list, and an alias has none: delete the list first"
             ));
         }
     }
     match change.mailboxes.iter().find(|(name, (_, edit))| edit.is_some() && main_after(name).is_some()) {
-        Some((name, _)) => refused(format!("{name} is an alias, and cannot have a mailbox list")),
+        Some((name, _)) => refused(format!("{name} is an alias, and cannot have a recipient list")),
         None => Ok(()),
     }
 }

@@ -52,13 +52,13 @@ pub fn problems(queue: &Queue) -> Vec<String> {
     let mut problems = Vec::from_iter(lease_problem(queue));
     let roster = &fleet.roster;
     if fleet.is_alone {
-        problems.push("its datacenter stands alone, and keeps new mail nowhere else".into());
+        problems.push("its datacenter runs without remote copies of new mail".into());
     }
     for (home, count) in queue.holdings().stranded {
         let heir = roster.heir_of(home).map_or("no datacenter", |heir| roster.name_of(heir));
         problems.push(format!(
             "{heir} has yet to adopt {} of {}",
-            counted(count, "stranded message"),
+            counted(count, "message"),
             roster.name_of(home)
         ));
     }
@@ -123,6 +123,6 @@ mod tests {
         queue.hold_shared_mail(false);
         roster.close(0, 0, None);
         apply(&mut queue, fleet(FleetCommand::Merge(roster)));
-        assert_eq!(shown(&queue), ("stranded", "lv has yet to adopt 1 stranded message of la".into()));
+        assert_eq!(shown(&queue), ("stranded", "lv has yet to adopt 1 message of la".into()));
     }
 }

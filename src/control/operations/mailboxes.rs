@@ -75,7 +75,7 @@ impl Operations {
     ) -> Result<LogIndex, OperationError> {
         let domain = postmaster_of(domain)?.domain().to_string();
         super::aliases::require_own_list(&lock(&self.queue), &domain)?;
-        let too_low = OperationError::LevelTooLow("lists of mailboxes");
+        let too_low = OperationError::LevelTooLow("recipient lists");
         // Checked here too: an older leader would append a command it cannot read, and stop.
         if lock(&self.queue).level() < feature_level::MAILBOXES {
             return Err(too_low);

@@ -107,7 +107,7 @@ pub(crate) fn differing_settings(statuses: &[(u64, &NodeStatus)]) -> Option<Stri
     let groups: Vec<String> = by_hash.values().map(|ids| ids.join(" and ")).collect();
     let (first, others) = groups.split_first().filter(|(_, others)| !others.is_empty())?;
     Some(format!(
-        "the node file of node {first} differs from that of node {} in [queue], or in what [cluster] says of \
+        "the configuration file of node {first} differs from that of node {} in [queue], or in what [cluster] says of \
          peers and elections",
         others.join(", and from that of node ")
     ))

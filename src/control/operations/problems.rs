@@ -97,7 +97,8 @@ fn of_node(status: &NodeStatus) -> Vec<(Kind, String)> {
     );
     let stranded = status.reach.stranded.iter();
     all.extend(
-        stranded.map(|it| (Kind::Stranded(it.clone()), format!("mail for {} is stranded", it.domain))),
+        stranded
+            .map(|it| (Kind::Stranded(it.clone()), format!("{} is unreachable from the leader", it.domain))),
     );
     let expired = status.certificates.iter().filter(|it| it.expiry() == Expiry::Expired);
     all.extend(expired.map(|it| (Kind::Expired, format!("its certificate {} has expired", it.setting))));

@@ -196,7 +196,9 @@ impl Operations {
     ) -> Result<(Vec<MessageId>, QueueChange), OperationError> {
         self.check_action(action)?;
         if selector.copies_of.is_some() {
-            return Err(OperationError::Invalid("a copy changes only with its message, at its home".into()));
+            return Err(OperationError::Invalid(
+                "a copy changes only with its message, in the owning datacenter".into(),
+            ));
         }
         if selector.to.is_some() {
             return Err(OperationError::Invalid("a recipient selects for lists only".into()));

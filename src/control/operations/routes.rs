@@ -151,7 +151,7 @@ impl fmt::Display for RouteNote {
                 );
             }
             Self::WasHeld => "a held route keeps no options: those not named have their defaults",
-            Self::GuardLifted => "the route is no longer guarded: its hosts may have any address and port",
+            Self::GuardLifted => "it is no longer a customer route: its hosts may have any address and port",
             Self::PinsKept => "the pinned keys stay: if the new hosts have others, use --pin or --no-pin",
             Self::LoginLost => "[delivery] credentials has a login for an old host, and none for the new",
             Self::LoginUnverified => {

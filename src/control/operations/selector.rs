@@ -191,7 +191,7 @@ fn parse_sender(text: &str) -> Result<String, String> {
     }
     let sender = Mailbox::parse_international(bare).map(|sender| sender.to_string());
     sender.map_err(|_| {
-        format!("`{text}` is no sender; write it like name@example.org or @example.org, or '<>' for notices")
+        format!("`{text}` is no sender; write it like name@example.org or @example.org, or '<>' for bounces")
     })
 }
 

@@ -43,7 +43,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.patch(one, "Change a domain", update).if_match();
 
     routes.delete(one, "Remove a domain", remove).if_match().describe(
-        "Also removes its relay and mailboxes. Its quarantine stays. Gets 409 while mail waits, or while the MX points here.",
+        "Also removes its destination server and mailboxes. Its quarantine stays. Gets 409 while mail waits, or while the MX points here.",
     );
     routes.get(&format!("{one}/warnings"), "Preview an event of a domain", warnings).describe(
         "Changes nothing. Tells what a removal, an assignment or a change of `alias_of` would erase or weaken.",

@@ -71,7 +71,7 @@ pub(super) fn routes(routes: &mut Routes) {
         .upload()
         .describe("Keeps the present ones. Starting a list in this way needs `force`.");
     routes
-        .delete(all, "Delete the list of mailboxes", drop_list)
+        .delete(all, "Delete the recipient list", drop_list)
         .if_match()
         .describe("Mail to any address of the domain is accepted from then on.");
     routes

@@ -7,9 +7,9 @@ use crate::prelude::*;
 
 pub(super) fn routes(routes: &mut Routes) {
     const PATH: &str = "/api/v1/customers/{customer}/notices";
-    routes.get(PATH, "Get the contacts for notices", get);
-    routes.patch(PATH, "Change the contacts for notices", update).if_match();
-    routes.post(&format!("{PATH}/test"), "Send a test notice", test).describe("Ten a day.");
+    routes.get(PATH, "Get the contacts for notifications", get);
+    routes.patch(PATH, "Change the contacts for notifications", update).if_match();
+    routes.post(&format!("{PATH}/test"), "Send a test notification", test).describe("Ten a day.");
 }
 
 async fn get(cx: Context, (): (), (): ()) -> ApiResult<Tagged<Notices>> {

@@ -59,13 +59,13 @@ pub(super) fn routes(routes: &mut Routes) {
     routes
         .get(&at("/{item}/text"), "Read a quarantined message", read)
         .describe("Gives text only, of the first MiB.");
-    routes.post(&at("/{item}/recover"), "Recover a message", recover).describe(ONCE);
+    routes.post(&at("/{item}/recover"), "Release a message", recover).describe(ONCE);
     routes.post(&at("/{item}/delete"), "Delete a message", delete).describe(ONCE);
     routes
         .post(&at("/{item}/ask"), "Ask for a message", ask)
         .describe("Mails the domain's quarantine managers, or else its administrators.");
     routes
-        .post(&at("-acts"), "Recover or delete several messages", act_on_all)
+        .post(&at("-acts"), "Release or delete several messages", act_on_all)
         .describe("Tells the result for each id.");
 }
 

@@ -13,7 +13,7 @@ type Filter = (&'static str, &'static str, Option<ActivityKind>, Option<Topic>);
 const FILTERS: [Filter; 7] = [
     ("", "All", None, None),
     ("kind=change", "Changes", Some(ActivityKind::Change), None),
-    ("topic=access", "Relay, people and keys", None, Some(Topic::Access)),
+    ("topic=access", "Destination servers, people and keys", None, Some(Topic::Access)),
     ("topic=quarantine", "Quarantine", None, Some(Topic::Quarantine)),
     ("kind=look", "Views", Some(ActivityKind::Look), None),
     ("kind=login", "Logins", Some(ActivityKind::Login), None),
@@ -105,7 +105,7 @@ fn reach(topics: &[Reach], is_of_customer: bool) -> Markup {
                 return None;
             }
             Topic::Access if !is_of_customer => "Changes",
-            Topic::Access => "Changes to relay, people and keys",
+            Topic::Access => "Changes to destination servers, people and keys",
             Topic::Domains => "Domain settings and test mails",
             Topic::Mailboxes => "Mailbox edits",
             Topic::StaffLooks => "Views by staff",

@@ -106,9 +106,9 @@ async fn new_form(cx: Context) -> PageResult {
         (ui::actions(html! { (ui::submit("Create customer")) (ui::link_button("/customers", "Cancel")) }))
     };
     let lead = if me.is_staff() {
-        "The administrator sets up the rest: relay, mailboxes and MX."
+        "The administrator sets up the rest: destination server, mailboxes and MX."
     } else {
-        "Next, you or the customer's administrator set up relay, mailboxes and MX."
+        "Next, you or the customer's administrator set up the destination server, mailboxes and MX."
     };
     Screen::new("New customer", ui::card("", form.post(fields))).lead(lead).ok()
 }
@@ -225,7 +225,7 @@ fn support_access(
     let spans = [("1", "1 day"), ("7", "7 days"), ("30", "30 days")];
     html! {
         p {
-            "Support staff see domains, relays and mailboxes, and change nothing. They see the activity, the log, and the senders and subjects in the quarantine only "
+            "Support staff see domains, destination servers and mailboxes, and change nothing. They see the activity, the log, and the senders and subjects in the quarantine only "
             "if they are US persons, and only while the customer's administrator allows it."
         }
         @if let Some(until) = customer.support_access_until {
@@ -256,7 +256,7 @@ fn content_access(
     html! {
         p {
             "None of our staff can open a quarantined message, unless an administrator of the organization allows it here. "
-            "Even then they must be US persons, and the administrators get a notice for each message that they read. "
+            "Even then they must be US persons, and the administrators get a notification for each message that they read. "
             "Our superusers who are US persons see senders and subjects without this."
         }
         @if cx.caller().is_ok_and(|it| it.routing_needs_consent()) {
@@ -288,7 +288,7 @@ fn content_access(
 async fn set_content_access(cx: Context) -> PageResult {
     let days = cx.field("content_access_days").parse().unwrap_or(u32::MAX);
     let notice = if days == 0 {
-        "Our staff can no longer open quarantined mail. If they have changed a relay, it stays as they set it: check your activity."
+        "Our staff can no longer open quarantined mail. If they have changed a destination server, it stays as they set it: check your activity."
     } else {
         "Our staff can now read quarantined mail."
     };

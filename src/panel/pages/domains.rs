@@ -56,7 +56,7 @@ pub(super) fn choices_of(setting: &str) -> &'static [(&'static str, &'static str
             &[("wait", "Defer mail, so that senders retry"), ("pass", "Pass the mail on, marked UNCHECKED")]
         }
         "recipient_check" => &[
-            ("list", "Check the list of mailboxes"),
+            ("list", "Check the recipient list"),
             ("ask", "Ask the mail server, and accept the mail if it gives no answer"),
             ("list_then_ask", "Check the list, and ask the mail server about addresses that are not in it"),
         ],
@@ -96,7 +96,7 @@ pub(super) fn alias_note(cx: &Context, main: &str, page: &str) -> Markup {
     let link = html! { a href={ (list_path(cx)) "/" (main) (page) } { (readable(main)) } };
     ui::callout(
         Tone::Info,
-        html! { "This domain is an alias of " (link) ", and follows its relay, list and settings. Change them there." },
+        html! { "This domain is an alias of " (link) ", and follows its destination server, list and settings. Change them there." },
     )
 }
 
@@ -187,17 +187,17 @@ async fn settings(cx: Context) -> PageResult {
     let body = html! {
         (ui::card("", form.post(html! {
             (form.checkbox("mailbox_login", "Mailbox users may log in").hint(
-                "Everybody in the list of mailboxes can ask for a link by mail, and then sees only their own \
+                "Everybody in the recipient list can ask for a link by mail, and then sees only their own \
                  mailbox. Turning this off locks them out at once."))
             @if let Some(main) = main { (alias_note(&cx, main, "/settings")) }
             @else if domain.has_relay { (named_settings(&form, caller.checks_senders(), domain.settings.0.filter)) } @else {
-                p.muted { "More settings appear here once the domain has a relay." }
+                p.muted { "More settings appear here once the domain has a destination server." }
             }
             (ui::actions(ui::submit("Save")))
         })))
         @if domain.proven {
             (ui::card("Domain alias", alias.post(html! {
-                p { "An alias has the relay, the mailboxes and the settings of its main domain. We rewrite no address, so your server must know both." }
+                p { "An alias has the destination server, the mailboxes and the settings of its main domain. We rewrite no address, so your server must know both." }
                 (alias.input("alias_of", "Main domain").optional().hint("Another of your domains. Leave it empty for no alias."))
                 (ui::actions(ui::submit_as("save", "alias", "Set main domain")))
             })))
@@ -308,7 +308,7 @@ async fn ask_to_remove(cx: Context) -> PageResult {
     let form = cx.form(&below(&cx, "/settings/remove")).version(&version);
     let consequences = html! {
         @if domain.proven {
-            p { "We will refuse all mail for this domain. Its verification and its relay are deleted." }
+            p { "We will refuse all mail for this domain. Its verification and its destination server are deleted." }
             @if let Some(count) = domain.mailboxes {
                 p { "The list of " (mailboxes(count)) " is deleted too. "
                     a href=(below(&cx, "/mailboxes.csv")) { "Export it" } " if you want to keep it." }

@@ -32,7 +32,7 @@ async fn show(cx: Context) -> PageResult {
     let hint = if holder.is_from_directory {
         "Your directory decides these."
     } else {
-        "One on each line, from the list of mailboxes. All share one quarantine, digest, log and list of senders."
+        "One on each line, from the recipient list. All share one quarantine, digest, log and list of senders."
     };
     let addresses = html! { fieldset.bare disabled[!may_change] {
         (form.textarea("aliases", "Aliases").hint(hint).rows(3).optional())

@@ -26,7 +26,7 @@ async fn show(cx: Context) -> PageResult {
     let fields = html! {
         (form.textarea("addresses", "Addresses").optional().rows(3)
             .hint(format!("Up to {ADDRESSES_MAX}, one on each line. They must be outside your own domains, whose mail would wait too.")))
-        (form.input("webhook", "Webhook").optional().autocomplete("off").hint("An https URL to which we post each notice as signed JSON."))
+        (form.input("webhook", "Webhook").optional().autocomplete("off").hint("An https URL to which we post each notification as signed JSON."))
         @if notices.webhook.is_some() { (form.checkbox("new_secret", "Replace the webhook's secret")) }
         (form.input("after_minutes", "Minutes that mail waits before we tell you").numeric())
         (ui::actions(ui::submit("Save")))
@@ -43,12 +43,12 @@ async fn show(cx: Context) -> PageResult {
                     li { "All is well again." }
                     li { "We will deliver from new addresses, or your account is suspended." }
                 }
-                p.small.muted { "A notice names domains and counts, and never a sender or recipient." }
-                @if may_change && has_contacts { (ui::actions(cx.form(&format!("{path}/test")).button("Send a test notice"))) }
+                p.small.muted { "A notification names domains and counts, and never a sender or recipient." }
+                @if may_change && has_contacts { (ui::actions(cx.form(&format!("{path}/test")).button("Send a test notification"))) }
             }))
         }))
     };
-    Screen::new("Notices", body).lead("Hear from us first when your mail stops arriving.").ok()
+    Screen::new("Notifications", body).lead("Hear from us first when your mail stops arriving.").ok()
 }
 
 fn state(notices: &Notices, has_contacts: bool) -> Markup {
@@ -56,7 +56,7 @@ fn state(notices: &Notices, has_contacts: bool) -> Markup {
         @if !has_contacts { (ui::callout(Tone::Warn, html! { "Nobody is notified of an outage yet." })) }
         @for outage in &notices.outages {
             (ui::callout(Tone::Warn, html! {
-                "An outage of " (outage.domains.join(", ")) " began at " (ui::time(outage.since.0)) ". The last notice went at " (ui::time(outage.told_at.0)) "."
+                "An outage of " (outage.domains.join(", ")) " began at " (ui::time(outage.since.0)) ". The last notification went at " (ui::time(outage.told_at.0)) "."
             }))
         }
         @if let Some(call) = &notices.last_call { @match &call.failure {
@@ -103,7 +103,7 @@ async fn test(cx: Context) -> PageResult {
     match cx.caller()?.test_notices(cx.param("customer")).await {
         Ok(()) => {
             return Reply::redirect(realm::path(&cx, "notices"))
-                .notice("We are sending the test notice.")
+                .notice("We are sending the test notification.")
                 .ok();
         }
         Err(error) => cx.reject(error)?,

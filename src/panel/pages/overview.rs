@@ -130,7 +130,7 @@ fn outcomes(counts: &DomainCounts, is_hourly: bool) -> Markup {
         }
         h3 { "In the same period" }
         (ui::facts(vec![
-            ("Delivered", html! { (ui::number(delivered)) span.muted { ", including earlier mail, released mail and our own notices" } }),
+            ("Delivered", html! { (ui::number(delivered)) span.muted { ", including earlier mail, released mail and our own bounces and notifications" } }),
             ("Bounced", html! { (ui::number(bounced)) span.muted { ", rejected by your server or expired" } }),
             ("Deferred", html! { (ui::number(put_off)) span.muted { @if put_off == 1 { " attempt that a sender was told to repeat" } @else { " attempts that senders were told to repeat" } } }),
             ("Outgoing", html! { (ui::number(sent)) }),

@@ -105,7 +105,7 @@ fn rights_fields(cx: &Context, form: &Form, present: Role) -> Result<Markup, Fai
             }
             Role::Support => "sees customers and the cluster, changes nothing",
             Role::Superuser => "manages customers and staff",
-            Role::DomainAdmin => "relay, mailboxes and settings of chosen domains",
+            Role::DomainAdmin => "destination server, mailboxes and settings of chosen domains",
             Role::CustomerAdmin => "all domains, people and API keys",
             Role::QuarantineManager => "quarantine and senders of chosen domains, and no settings",
             Role::Technician => "adds and manages customers",
@@ -125,7 +125,7 @@ fn rights_fields(cx: &Context, form: &Form, present: Role) -> Result<Markup, Fai
             (form.checkboxes("domains", "Domains", &domains).hint("Only for a domain administrator or a quarantine manager."))
         }
         @if let Some(customers) = customers {
-            (form.checkbox("notices", "Gets the outage notices of their customers"))
+            (form.checkbox("notices", "Gets the outage notifications of their customers"))
             (form.radios("reach", "Customers", &[("all", "All, including future ones"), ("chosen", "For a technician: only those checked below, and those that they add")]))
             @if !customers.is_empty() {
                 (form.checkboxes("customers", "Only these customers", &Vec::from_iter(customers.iter().map(|(id, name)| (id.as_str(), name)))))

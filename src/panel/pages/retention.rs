@@ -23,7 +23,7 @@ pub(super) fn routes(routes: &mut Routes) {
 fn notes(it: &Retention, archiving: Archiving) -> Markup {
     html! {
         @match archiving {
-            Archiving::Off => (ui::callout(Tone::Warn, html! { p { strong { "Nothing is archived. " } "This service runs no log store, so your log ends where the Log page says." } })),
+            Archiving::Off => (ui::callout(Tone::Warn, html! { p { strong { "Nothing is archived. " } "This service runs no log archive, so your log ends where the Log page says." } })),
             Archiving::Disturbed => (ui::callout(Tone::Warn, html! { p { strong { "Archiving is disturbed. " } "Mail flows, and our nodes keep new records meanwhile." } })),
             Archiving::Working => {}
         }

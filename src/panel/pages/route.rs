@@ -75,12 +75,14 @@ async fn page(cx: Context, is_stopped: bool) -> PageResult {
             }
             @if let Some(at) = route.redirected_at { (ui::callout(Tone::Warn, html! { p {
                 "Our staff, your reseller or an unconfirmed account changed where this mail goes, on " (ui::time(at.0)) ". Mailbox users see no "
-                "earlier mail until a confirmed administrator checks the relay and saves it. That logs them out once."
+                "earlier mail until a confirmed administrator checks the destination server and saves it. That logs them out once."
             } })) }
-            (ui::card("Where to relay", settings))
+            (ui::card("Where to deliver", settings))
         }
     });
-    Screen::new("Relay", body).lead(format!("The server to which we hand the mail for {domain}.")).ok()
+    Screen::new("Destination server", body)
+        .lead(format!("The server to which we deliver the mail for {domain}."))
+        .ok()
 }
 
 async fn save(cx: Context) -> PageResult {
@@ -90,18 +92,20 @@ async fn save(cx: Context) -> PageResult {
     let hosts = cx.field("hosts").split(['\n', ',', ';']).map(Into::into).collect();
     let change = RouteUpdate { hosts, tls: RouteTls::parse(cx.field("tls")) };
     let saving = Saving { always_checks: true, force: cx.checked("force") };
-    let (error, is_stopped) =
-        match caller.set_route(customer, domain, &change, cx.version().as_ref(), saving).await {
-            Ok(Saved::Done(route)) => {
-                let notice = match route.value.check {
-                    Some(_) => "The relay is saved.",
-                    None => "The relay is saved. It could not be checked now: check it in a moment.",
-                };
-                return Reply::redirect(domain_page(&cx, "/relay")).notice(notice).ok();
-            }
-            Ok(Saved::Stopped(why)) => (ServiceError::Refused(why), true),
-            Err(error) => (error, false),
-        };
+    let (error, is_stopped) = match caller
+        .set_route(customer, domain, &change, cx.version().as_ref(), saving)
+        .await
+    {
+        Ok(Saved::Done(route)) => {
+            let notice = match route.value.check {
+                Some(_) => "The destination server is saved.",
+                None => "The destination server is saved. It could not be checked now: check it in a moment.",
+            };
+            return Reply::redirect(domain_page(&cx, "/relay")).notice(notice).ok();
+        }
+        Ok(Saved::Stopped(why)) => (ServiceError::Refused(why), true),
+        Err(error) => (error, false),
+    };
     cx.reject(error)?;
     page(cx, is_stopped).await
 }
@@ -126,7 +130,7 @@ fn form(cx: &Context, route: &CustomerRoute, version: &Version, is_stopped: bool
     let tls = form.radios("tls", "Encrypt mail to these servers", &choices);
     form.post(html! {
         @if route.set_by_operator {
-            (ui::callout(Tone::Info, html! { p { "Our staff set up this relay. Saving replaces their entry." } }))
+            (ui::callout(Tone::Info, html! { p { "Our staff set up this destination server. Saving replaces their entry." } }))
         }
         (hosts)
         (tls.hint("While no server meets your choice, your mail waits with us."))

@@ -154,7 +154,7 @@ fn proof(cx: &Context, checks: &DomainChecks) -> Markup {
 
 /// Renders step 2. In trouble it takes the label of the status, which stands above the steps.
 fn route_step(cx: &Context, checks: &DomainChecks) -> ui::Step {
-    let title = "Tell us where to relay";
+    let title = "Tell us where to deliver";
     let mail = &checks.domain.status;
     let body = match mail.state {
         MailState::Ok | MailState::Setup => {
@@ -175,7 +175,7 @@ fn relay(cx: &Context, checks: &DomainChecks) -> Markup {
         checks.mx_found.iter().find(|mx| !mx.ours && !mx.host.is_empty() && !checks.domain.has_relay);
     let button = match checks.relay.state {
         StepState::Blocked => return html! {},
-        _ if !may_change => ui::link_button(&page, "View the relay"),
+        _ if !may_change => ui::link_button(&page, "View the destination server"),
         StepState::Done => ui::link_button(&below(cx, "/test-mail"), "Send a test mail"),
         StepState::Problem => ui::primary_link(&page, "See what is wrong"),
         _ if checks.domain.has_relay => ui::primary_link(&page, "Check your mail server"),

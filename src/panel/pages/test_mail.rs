@@ -35,7 +35,7 @@ async fn list(cx: Context) -> PageResult {
         @if let Some(obstacle) = obstacle(&cx, state) {
             (obstacle)
         } @else if state == CustomerRouteState::Unset {
-            @let link = ui::primary_link(&domain_page(&cx, "/relay"), "Go to Relay");
+            @let link = ui::primary_link(&domain_page(&cx, "/relay"), "Go to Destination server");
             (ui::card("", ui::empty("Name your mail server first", link)))
         } @else if caller.may(customer, Permission::RouteChange) {
             (ui::card("", form.post(html! {
@@ -91,7 +91,7 @@ async fn way(cx: Context) -> PageResult {
     let (page, label) = if mail.state == TestMailState::Delivered {
         ("", "Back to Start")
     } else {
-        ("/relay", "Go to Relay")
+        ("/relay", "Go to Destination server")
     };
     let buttons = html! {
         (ui::primary_link(&domain_page(&cx, page), label))
@@ -121,7 +121,7 @@ fn hand_off(mail: &TestMail) -> Markup {
             "The first attempt is under way, unless delivery to this domain is paused."
         }
         TestMailState::Waiting => {
-            "We keep trying, and try at once after a good check or a change of the relay."
+            "We keep trying, and try at once after a good check or a change of the destination server."
         }
         TestMailState::Delivered => {
             "If it is not in the inbox, look in the junk folder and the server's log."

@@ -10,7 +10,7 @@ use crate::realm::reseller;
 const HEADINGS: [&str; 8] =
     ["#Domains", "#Mailboxes", "#Received", "#Delivered", "#Quarantined", "#Refused", "#Sent", "#People"];
 const LEAD: &str = "A message counts once for each recipient, and months are in UTC.";
-const NOTES: &str = "Delivered also counts our own notices and digests, and mail that was received in an earlier month. \
+const NOTES: &str = "Delivered also counts our own bounces, notifications and digests, and mail that was received in an earlier month. \
      Mailboxes is the month's largest number of addresses. People is that number without aliases and groups.";
 
 pub(super) fn routes(routes: &mut Routes) {

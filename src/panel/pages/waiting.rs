@@ -57,7 +57,7 @@ async fn show(cx: Context) -> PageResult {
         @if let Some(page) = outgoing.filter(|it| !it.items.is_empty() || !it.gaps.is_empty()) { (ui::card("Outgoing mail that waits", outgoing_list(&cx, &page))) }
         @if may_steer {
             (ui::card("Planned maintenance", form.post(html! {
-                p { "While delivery is paused, we keep taking your mail. Nothing expires, and your contacts get no notice." }
+                p { "While delivery is paused, we keep taking your mail. Nothing expires, and your contacts get no notification." }
                 (form.select("hours", if is_paused { "Resume automatically in" } else { "Resume automatically after" }, &HOURS))
                 (ui::actions(ui::submit_as("pause", "1", if is_paused { "Change the pause" } else { "Pause delivery" })))
             })))

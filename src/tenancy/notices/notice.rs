@@ -96,7 +96,7 @@ impl Notice {
             Notice::Suspension(true) => return "Your account is suspended".into(),
             Notice::Suspension(false) => return "Your account is no longer suspended".into(),
             Notice::Directory(name, _) => return format!("The sync of \"{name}\" needs attention"),
-            Notice::Test => return "Test notice".into(),
+            Notice::Test => return "Test notification".into(),
         };
         let mut names = reports.first().map(|first| readable(&first.domain)).unwrap_or_default().to_string();
         names.extend(
@@ -131,7 +131,7 @@ impl Notice {
                 )
             }
             Notice::Directory(_, path) => format!(
-                "Your list of mailboxes no longer follows this directory in full. Mail to listed addresses still \
+                "Your recipient list no longer follows this directory in full. Mail to listed addresses still \
                  arrives. The reason is here:\n\n{}{path}\n",
                 site.url
             ),
@@ -162,8 +162,8 @@ impl Notice {
             let mut people = outbox::resellers_people(tx, customer)?;
             people.retain(|it| !own.contains(it));
             let text = format!(
-                "This notice is for your customer {name}.\n\n{text}\n\
-                 Your administrator can turn these notices off for you, under People.\n"
+                "This notification is for your customer {name}.\n\n{text}\n\
+                 Your administrator can turn these notifications off for you, under People.\n"
             );
             outbox::tell(
                 tx,

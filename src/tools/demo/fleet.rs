@@ -257,7 +257,7 @@ impl Demo<'_> {
             sent: self.sent.take(),
             received: self.customer.received(),
             fire,
-            adopted: ledger.context("the heir does not answer")?.adopted,
+            adopted: ledger.context("the successor does not answer")?.adopted,
             readable,
         })
     }
@@ -272,7 +272,7 @@ impl Demo<'_> {
             let waiting =
                 sent.iter().filter(|it| !it.copies.iter().all(|copy| self.customer.has(copy))).count();
             self.event(&format!(
-                "accepted by {accepted}; handed off {}, waiting {waiting}",
+                "accepted by {accepted}; delivered {}, waiting {waiting}",
                 sent.len() - waiting
             ));
         }

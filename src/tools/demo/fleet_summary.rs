@@ -114,7 +114,7 @@ impl Summary {
         let rows = [
             ("messages accepted (250)", count(self.accepted)),
             ("  their copies, one a recipient", count(self.copies_accepted)),
-            ("copies handed off to the customer", count(self.copies_handed_off)),
+            ("copies delivered to the customer", count(self.copies_handed_off)),
             ("final reply, p50", ms(self.reply_p50_us)),
             ("final reply, p99", ms(self.reply_p99_us)),
             ("from the fire to the end of the takeover", measured_duration(self.take_over_ms)),

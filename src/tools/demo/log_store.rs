@@ -58,7 +58,7 @@ impl LogStore {
         let deadline = clock::after(START_TIMEOUT);
         while nodes.ask::<Value>(&["logs", "status"])?.is_none() {
             let may_start = store.process.try_wait()?.is_none() && clock::now() < deadline;
-            ensure!(may_start, "the log store does not start; see {}/logs.stderr", dir.display());
+            ensure!(may_start, "the log archive does not start; see {}/logs.stderr", dir.display());
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
         Ok(Some(store))

@@ -273,7 +273,7 @@ async fn send_and_kill_leader(
             say(
                 quiet,
                 &format!(
-                    "  {:>3} s  accepted {}, handed off {}",
+                    "  {:>3} s  accepted {}, delivered {}",
                     start.elapsed().as_secs(),
                     taken(),
                     customer.count()
@@ -380,7 +380,7 @@ fn print_table(result: &Summary, good: bool, took: Duration) {
     println!();
     row("messages accepted (250)", &result.accepted);
     row("  their copies, one a recipient", &result.copies_accepted);
-    row("copies handed off to the customer", &result.copies_handed_off);
+    row("copies delivered to the customer", &result.copies_handed_off);
     row("lost", &result.lost);
     row("altered", &result.altered);
     row("duplicated", &result.duplicated);

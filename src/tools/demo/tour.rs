@@ -218,10 +218,10 @@ impl Tour<'_> {
         println!("    --from office@clinic.example --to orders@example.net\n");
         match self.store.map(|store| store.key_file.display()) {
             Some(key) => {
-                println!("A log store runs; see `holdfast logs status`. {key} opens its archives.\n")
+                println!("A log archive runs; see `holdfast logs status`. {key} opens its archives.\n")
             }
             None => println!(
-                "To see the log store, install its programs and start again:\n  {}\n",
+                "To see the log archive, install its programs and start again:\n  {}\n",
                 log_store::INSTALL
             ),
         }

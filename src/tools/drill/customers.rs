@@ -91,7 +91,7 @@ impl CustomerMail {
             for crash in failovers.iter().filter(|it| read(it.node).is_some_and(|mail| mail.has_crashed)) {
                 unrecorded += DUPLICATES_PER_CONNECTION * crash.connections;
                 let node = setup.node_name(crash.node);
-                limits.push(format!("{node} crashed before it could record its last hand-offs"));
+                limits.push(format!("{node} crashed before it could record its last deliveries"));
             }
         }
         let taken_over = Vec::from_iter(history.faults.iter().filter(|_| !setup.datacenters.is_empty()));

@@ -104,7 +104,7 @@ async fn begin(
         ensure!(living > 0 || size == sites.len(), "cell {cell} would have no cluster left");
         ensure!(
             plan.scenario.leaves_one() || size >= CLUSTERS_MIN,
-            "without {lost}, no datacenter would have a keeper for new mail; this drill needs a fleet of three"
+            "without {lost}, no datacenter would have a backup for new mail; this drill needs a fleet of three"
         );
     }
     if plan.scenario.leaves_one() {
@@ -117,7 +117,7 @@ async fn begin(
             let (link, survey) = Link::open(clients(name)?).await?;
             ensure!(
                 survey.cluster == *id,
-                "its node file leads to cluster {}, but the fleet knows {id}",
+                "its configuration file leads to cluster {}, but the fleet knows {id}",
                 survey.cluster
             );
             let place =

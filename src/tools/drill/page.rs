@@ -97,8 +97,8 @@ fn customer_mail(summary: &Summary) -> Markup {
                 }
             }
             p.note {
-                "These numbers cover all mail but the drill's, and come from the nodes' trace journals and "
-                "counters. A message was possibly delivered twice if the reply to its hand-off is not on record."
+                "These numbers cover all mail but the drill's, and come from the nodes' trace data and "
+                "counters. A message was possibly delivered twice if the reply to its delivery is not on record."
             }
         }
     }
@@ -162,14 +162,14 @@ fn balance(name: Option<&str>, balances: [Option<Balance>; 2]) -> Markup {
                 tr { th { "Messages" } th.number { "Before" } th.number { "After" } }
                 (row("key", "Accepted", |own| own.ledger.accepted))
                 @if has_moved { (row("", "+ adopted from other datacenters", |own| own.ledger.adopted)) }
-                (row("", "= handed off", |own| own.ledger.handed_off))
+                (row("", "= delivered", |own| own.ledger.handed_off))
                 (row("", "+ waiting", |own| own.waiting))
                 @if is_filtered { (row("", "+ in quarantine", |own| own.ledger.quarantined)) }
-                (row("", "+ settled otherwise", |own| own.ledger.settled_otherwise()))
+                (row("", "+ finished otherwise", |own| own.ledger.settled_otherwise()))
                 (row("part", "bounced or expired", |own| own.ledger.bounced))
                 (row("part", "removed on request", |own| own.ledger.removed))
                 (row("part", "withdrawn unacknowledged", |own| own.ledger.withdrawn))
-                @if is_filtered { (row("part", "discarded from the quarantine", |own| own.ledger.discarded)) }
+                @if is_filtered { (row("part", "deleted from the quarantine", |own| own.ledger.discarded)) }
                 @if has_moved { (row("", "+ ceded to other datacenters", |own| own.ledger.ceded)) }
             }
             p.note {

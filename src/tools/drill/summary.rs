@@ -353,7 +353,7 @@ fn balance_lines(name: &str, [before, after]: [Option<Balance>; 2]) -> [String; 
         }
     };
     [
-        format!("\n{name:<15} accepted = handed off + waiting + settled otherwise"),
+        format!("\n{name:<15} accepted = delivered + waiting + finished otherwise"),
         line("before", before),
         line("after", after),
     ]

@@ -146,7 +146,7 @@ impl Spool {
         begin: impl FnOnce() -> anyhow::Result<(u64, State)>,
     ) -> anyhow::Result<Spool> {
         let path = layout.dir.join("state.json");
-        const REMEDY: &str = "move the directory's content away, except archive/; the store then begins again from the archive and the nodes";
+        const REMEDY: &str = "move the directory's content away, except archive/; the log archive then begins again from those files and the nodes";
         if !path.exists() {
             ensure!(layout.clear_owners()?.is_empty(), "{} is missing; {REMEDY}", path.display());
             disk::replace(&path, &serde_json::to_vec(&begin()?)?)?;

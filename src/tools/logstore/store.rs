@@ -52,7 +52,7 @@ impl Cluster {
     fn open(access: &ClusterAccess) -> anyhow::Result<(String, Cluster)> {
         let remedy = || {
             format!(
-                "{} is no certificate of a store; issue one with `holdfast pki operator NAME --role logs`",
+                "{} is no certificate of a log archive; issue one with `holdfast pki operator NAME --role logs`",
                 access.identity.display()
             )
         };
@@ -147,7 +147,7 @@ impl Store {
         let dir = &settings.dir;
         ensure!(
             names.iter().all(|it| it == name),
-            "the identities are those of {}; a store has one name in all clusters",
+            "the identities are those of {}; a log archive has one name in all clusters",
             names.join(", ")
         );
         let index =
@@ -155,19 +155,19 @@ impl Store {
         let _lock = std::fs::create_dir_all(dir)
             .and_then(|()| File::open(dir))
             .with_context(|| format!("dir = {}", dir.display()))?;
-        ensure!(_lock.try_lock().is_ok(), "another store runs in {}", dir.display());
+        ensure!(_lock.try_lock().is_ok(), "another log archive runs in {}", dir.display());
         let layout = Layout { dir: dir.clone(), store: name.clone() };
         // A child of a killed store may still write there, and then the next step removes its own part.
         drop(disk::remove(&layout.scratch()));
         let begin = || {
             begin(&layout, &archive, cluster)
-                .context("a new store must first look into its archive; check `archive`")
+                .context("a new log archive must first look at its files; check `archive`")
         };
         let spool = Spool::open(layout.clone(), settings.buffer.0, begin)?;
         let known = [spool.live().state.store.clone(), spool.live().state.cluster.clone()];
         ensure!(
             known == [name, cluster],
-            "{} is that of the store {} of cluster {}; use its certificate, or another dir",
+            "{} is that of the log archive {} of cluster {}; use its certificate, or another dir",
             dir.display(),
             known[0],
             known[1]

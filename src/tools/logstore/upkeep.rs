@@ -134,7 +134,7 @@ impl Store {
         let has = |number| self.layout.dir.join(self.layout.manifest(number)).exists();
         ensure!(
             anchored == 0 || has(anchored),
-            "the audit log has manifest {anchored}, which is not here; is `archive` the one that this store used before?"
+            "the audit log has manifest {anchored}, which is not here; is `archive` the one that this log archive used before?"
         );
         if has(anchored + 1) {
             self.policy(Some(self.layout.head(&self.layout.dir)?.0)).map(drop)

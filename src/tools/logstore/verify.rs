@@ -69,8 +69,8 @@ impl Store {
         for (file, digest) in digests {
             let fault = match found.get(&file) {
                 Some(found) if *found == digest => continue,
-                Some(_) if digest.is_empty() => "is missing in the store; copy it back from the archive",
-                Some(_) if file.starts_with("keys/") => "differs from the store's copy",
+                Some(_) if digest.is_empty() => "is missing in `dir`; copy it back from the archive",
+                Some(_) if file.starts_with("keys/") => "differs from the copy in `dir`",
                 Some(_) => "is damaged: its manifest has another digest",
                 None => "is missing",
             };

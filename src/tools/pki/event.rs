@@ -56,7 +56,7 @@ impl fmt::Display for Event {
             Event::Rotated { authority, dir } => write!(
                 f,
                 "done: the authority is {authority}. Back up the directory {}.\n\
-                 Operators, monitoring, backups and log stores now need their new files and ca.crt from there.\n\
+                 Operators, monitoring, backups and log archives now need their new files and ca.crt from there.\n\
                  On each node, run `holdfast install BUNDLE --replace-certificates` with its new bundle.",
                 dir.display()
             ),

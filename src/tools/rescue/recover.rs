@@ -179,7 +179,7 @@ impl<'a> Recovery<'a> {
             silent.extend(gone);
             let ids: Vec<String> = silent.iter().map(u64::to_string).collect();
             bail!(
-                "node {first} does not answer and may be alive behind a network fault; once you know that each silent \
+                "node {first} does not answer and may be alive behind a network fault; once you know that each unreachable \
                  node is off or destroyed, add --gone {}",
                 ids.join(",")
             );

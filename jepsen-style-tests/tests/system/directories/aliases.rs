@@ -19,7 +19,7 @@ fn an_alias_follows_relay_list_and_filter_and_only_its_own_customer() {
     for (main, why) in [
         ("other.example", "not among your verified"),
         ("alias.example", "its own alias"),
-        ("third.example", "no relay"),
+        ("third.example", "no destination server"),
     ] {
         follow(&alias, main).assert_status(422).assert_text(why);
     }
@@ -27,7 +27,10 @@ fn an_alias_follows_relay_list_and_filter_and_only_its_own_customer() {
     follow(&alias, "acme.example").assert_status(422).assert_text("bob@alias.example");
     panel.relay_mailboxes(&acme, &["bob"]);
     let changed = follow(&alias, " ACME.example ").assert_ok().json();
-    assert!(changed["mailboxes"] == 2 && changed["status"]["label"] != "Needs a relay", "{changed}");
+    assert!(
+        changed["mailboxes"] == 2 && changed["status"]["label"] != "Needs a destination server",
+        "{changed}"
+    );
     let replies = || ["ann", "ann-news", "carl"].map(|name| reply(&panel, &format!("{name}@alias.example")));
     assert_eq!(replies(), [250, 550, 550]);
     api.patch(&acme.domain_path, json!({ "subaddress_delimiter": "-" })).assert_ok();

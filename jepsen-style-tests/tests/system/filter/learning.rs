@@ -76,7 +76,7 @@ fn p3_all_nodes_give_equal_points_until_the_model_is_erased() {
     assert!(panel.nodes.metrics(1).is_none_or(|it| it.contains("holdfast_model_timestamp_seconds ")));
     assert_has(&said(&panel, "audit"), &["filter learn: model"]);
 
-    assert_has(&said(&panel, "filter forget"), &["3 nodes use the seed"]);
+    assert_has(&said(&panel, "filter forget"), &["3 nodes use the default model"]);
     assert_eq!(score(&panel, 2), by_seed);
     wait_for("the erasure", PATIENCE, || !files_contain(&panel.nodes.dir().join("data"), MODEL));
 }
@@ -187,7 +187,7 @@ fn a_fleet_learns_at_once_and_keeps_its_model_through_an_absence_and_a_takeover(
     wait_for("the survivors", PATIENCE, || users(&fleet, "ny") == 6);
     fleet.restart("la");
     fleet.wait_well();
-    assert_has(&fleet.run("ny", "filter forget"), &["9 nodes use the seed"]);
+    assert_has(&fleet.run("ny", "filter forget"), &["9 nodes use the default model"]);
     let has_model = |name: &str| files_contain(&fleet.nodes(name).dir().join("data"), MODEL);
     wait_for("the erasure", PATIENCE, || !fleet.names().iter().any(|it| has_model(it)));
 }

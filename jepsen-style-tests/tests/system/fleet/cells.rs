@@ -111,8 +111,8 @@ fn p1_two_cells_have_one_quarantine_and_one_leaves_only_when_it_is_empty() {
     let late = browser.open(link("Fifth"));
     assert!(late.status == 503 && late.body.contains("try again"), "{late}");
     assert_has(&refusal(&fleet, "quarantine list"), &["leaves out the mail of cell 2"]);
-    assert!(polled(PATIENCE, || fleet.run("la", "fleet status").contains("cell 2 is silent")));
-    assert_has(&refusal(&fleet, "fleet remove --cell 2"), &["cell 2 is silent"]);
+    assert!(polled(PATIENCE, || fleet.run("la", "fleet status").contains("cell 2 is unreachable")));
+    assert_has(&refusal(&fleet, "fleet remove --cell 2"), &["cell 2 is unreachable"]);
     fleet.of_cell(2).iter().for_each(|name| fleet.freeze(name, false));
     fleet.wait_well();
 

@@ -194,7 +194,7 @@ fn only_an_empty_cluster_of_the_region_joins_and_a_stranger_is_told_why() {
 
     fleet.rebuild("fra");
     wait_said(&fleet, "ams", "fleet status", "foreign authority");
-    assert_refused(&fleet, "ams", "fleet status --check", "PROBLEM: fra is silent");
+    assert_refused(&fleet, "ams", "fleet status --check", "PROBLEM: fra is unreachable");
     assert_refused(&fleet, "ams", "doctor", "foreign authority");
     assert_refused(&fleet, "ams", "upgrade plan", "one datacenter at a time: fra");
     assert!((1..=3).any(|id| fleet.nodes("fra").stderr(id).contains("foreign authority")));

@@ -103,7 +103,7 @@ fn p5_no_message_is_deferred_when_the_primary_goes_dark() {
         let away = &away;
         let browser = &browser;
         let mail = scope.spawn(move || time("waiting mail", &|| has_arrived(away, "la")));
-        world.wait_problem("ny", &["la is silent"]);
+        world.wait_problem("ny", &["la is unreachable"]);
         let panel = time("the panel", &|| browser.open("/customers").status == 200);
         [mail.join().unwrap(), panel]
     });

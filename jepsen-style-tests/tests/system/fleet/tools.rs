@@ -101,7 +101,11 @@ fn the_tools_ask_every_datacenter_and_name_the_silent_one() {
         1,
         "it holds 1 message, because no other",
     );
-    let said = operator.expect(&format!("queue hold {second} --yes"), 3, "the keeper fra has not confirmed");
+    let said = operator.expect(
+        &format!("queue hold {second} --yes"),
+        3,
+        "the backup datacenter fra has not confirmed",
+    );
     assert!(said.starts_with("1 held (1 in ams)"));
     fleet.mend();
     fleet.wait_well();

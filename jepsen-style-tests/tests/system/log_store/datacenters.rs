@@ -42,7 +42,7 @@ impl Logs {
         of_la.wait_working(fleet.nodes("la"));
         assert_has(
             &String::from_utf8_lossy(&fleet.ask("la", "logs status").stderr),
-            &["no store fetches the logs of lv"],
+            &["no log archive fetches the logs of lv"],
         );
         let evidence = evidence_of(fleet.panel(), &customer);
         assert_has(&answer(&evidence, "Two datacenters"), &["measured: 2 of 2"]);
@@ -70,15 +70,15 @@ impl Logs {
 
     pub(crate) fn name_a_silent_store(&mut self, fleet: &Fleet) {
         self.of_la.kill();
-        self.get(fleet, "logs").assert_text("The log store of la did not answer");
+        self.get(fleet, "logs").assert_text("The log archive of la did not answer");
         let mut export = self.of_la.export_command(fleet.nodes("lv"), &self.customer.id);
         assert_has(
             &String::from_utf8_lossy(&export.output().unwrap().stderr),
-            &["the store of-la", "it does not answer"],
+            &["the log archive of-la", "it does not answer"],
         );
         assert_has(
             &String::from_utf8_lossy(&export.arg("--partial").output().unwrap().stdout),
-            &["left out: the store of-la"],
+            &["left out: the log archive of-la"],
         );
         // A restart does not hide its lag.
         let behind_s = || {
@@ -93,7 +93,7 @@ impl Logs {
 
     /// After the removal of la, its store reports that nothing more will come, and can be forgotten.
     pub(crate) fn end_with_a_gap(&mut self, fleet: &Fleet) {
-        self.get(fleet, "evidence").assert_text("its store did not answer");
+        self.get(fleet, "evidence").assert_text("its log archive did not answer");
         self.of_la.start();
         wait_for("the gap at its end", PATIENCE, || {
             self.get(fleet, "evidence").body.contains("nothing later was fetched")

@@ -53,7 +53,7 @@ fn the_search_outlives_the_journals_and_names_gaps_and_a_silent_store() {
     store.kill();
     relay(&panel, &["ann@acme.example"]);
     drop_journals(&mut panel);
-    assert_has(&search(&panel, &acme, "")["gaps"].to_string(), &["The log store did not answer"]);
+    assert_has(&search(&panel, &acme, "")["gaps"].to_string(), &["The log archive did not answer"]);
     assert_has(&said(&panel, "logs status"), &["vault: FAILING", "does not answer"]);
     wait_for("the warning", PATIENCE, || said(&panel, "status").contains("\"vault\" is failing"));
     panel.nodes.metrics(1).inspect(|it| assert_has(it, &["log_stores_failing 1"]));

@@ -186,5 +186,5 @@ fn an_archive_that_cannot_be_written_is_overdue() {
         store.set_clock(48);
     };
     follows("Archives", &mut block, "not_met: These days have 0 archives");
-    follows("Archives", &mut || store.kill(), "A store did not answer");
+    follows("Archives", &mut || store.kill(), "A log archive did not answer");
 }

@@ -64,7 +64,7 @@ fn routine_edits_are_kept_apart_from_changes_to_relay_people_and_keys() {
     );
     let page =
         browser.open(&activity).assert_text("people and keys 400 days").assert_text("Sent a test mail");
-    let access = browser.click(&page, "Relay, people and keys").assert_text("Set the relay");
+    let access = browser.click(&page, "Destination servers, people and keys").assert_text("Set the relay");
     assert!(!access.body.contains("Sent a test mail"));
 }
 

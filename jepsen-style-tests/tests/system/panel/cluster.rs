@@ -77,7 +77,7 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     let page = page_with(&support.browser, "Mail flows", "Accepted 2 Delivered 2 Bounced 0 Waiting now 0");
     assert!(page.body.contains("2 accepted and 2 delivered in all"), "{page}");
     assert!(panel.nodes.insist(&["route", "remove", "aerospace.example", "--hold"]).status.success());
-    page_with(root, "Mail flows, but needs attention", "Held until a relay is set");
+    page_with(root, "Mail flows, but needs attention", "Held until a destination server is set");
 
     // A long list is cut, and the rest is still counted.
     panel.nodes.route(".many.example", servers[1].address());

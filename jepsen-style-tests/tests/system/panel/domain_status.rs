@@ -281,7 +281,7 @@ fn a_relay_that_refuses_is_saved_only_when_confirmed_while_mail_waits() {
     assert_eq!(panel.api().get(&route).json()["hosts"], json!([server(panel)]));
     assert!(!world.other.commands().iter().any(|it| it.starts_with("DATA") || it.starts_with("BDAT")));
 
-    world.admin.submit(asked.form("Save").set("force", "on")).assert_text("The relay is saved");
+    world.admin.submit(asked.form("Save").set("force", "on")).assert_text("The destination server is saved");
     world.expect("refusing", 10, DENIED);
     world.admin.open(&format!("{}/activity", world.acme.path)).assert_text("Confirmed although");
 

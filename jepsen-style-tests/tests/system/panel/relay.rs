@@ -145,7 +145,7 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
     let listed = printed(&panel, &["route", "list"]);
     assert_eq!(listed.lines().filter(|line| line.ends_with("  guarded")).count(), 2, "{listed}");
     let freed = printed(&panel, &["route", "set", "acme.example", "--to", "inner.example"]);
-    assert!(freed.contains("no longer guarded"), "{freed}");
+    assert!(freed.contains("no longer a customer route"), "{freed}");
     send(&panel, "freed@acme.example");
     wait_for("mail by the operator's route", PATIENCE, || inside[0].count() == 1);
     // A bounce from a customer's domain is guarded under the operator's route too.

@@ -32,7 +32,7 @@ pub(in crate::admin) fn text(operations: &Operations) -> String {
     out.one("customers_suspended", "Suspended customers.", suspension::count(&queue) as u64);
     let help = "Whether the records have no room for new daily counts.";
     out.one("counts_full", help, (!counts::has_room(&view)).into());
-    let help = "How far back the journal reaches, if its size limit cuts that short; otherwise 0.";
+    let help = "How far back the trace data reaches, if its size limit cuts that short; otherwise 0.";
     out.one("trace_shortened_to_seconds", help, operations.journal.shortened_to_s().map_or(0, |s| s.max(1)));
     out.0
 }
@@ -51,13 +51,13 @@ fn capacity(operations: &Operations, out: &mut Gauges) {
 fn log_stores(operations: &Operations, out: &mut Gauges) {
     let stores = operations.log_stores().stores;
     let failing = stores.iter().filter(|it| !it.problems.is_empty()).count();
-    out.one("log_stores", "Known log stores.", stores.len() as u64);
-    out.one("log_stores_failing", "Log stores that are silent, behind or failing.", failing as u64);
+    out.one("log_stores", "Known log archives.", stores.len() as u64);
+    out.one("log_stores_failing", "Log archives that are unreachable, behind or failing.", failing as u64);
     let lags = stores
         .iter()
         .filter_map(|it| Some((format!("{{store=\"{}\"}}", it.store.name), it.behind_s? as f64)));
     // Note: Label: `store`, for each one that answers.
-    out.family("log_store_behind_seconds", "Time since a log store last had all records.", lags.collect());
+    out.family("log_store_behind_seconds", "Time since a log archive last had all records.", lags.collect());
 }
 
 fn directories(operations: &Operations, out: &mut Gauges) {

@@ -37,9 +37,9 @@ const COLUMNS: [Column; 19] = [
     // Note: Absent if this node has received none since it started.
     ("heard_age_seconds", "Age of the datacenter's last report.", |it| Some(it.line.heard_ms? / 1000)),
     ("waiting_messages", "Messages that the datacenter is to deliver.", |it| it.heard()?.waiting),
-    ("uncopied_messages", "Those of them that no keeper has.", |it| it.led()?.uncopied),
+    ("uncopied_messages", "Those of them that no backup datacenter has.", |it| it.led()?.uncopied),
     ("copies", "Copies that the datacenter keeps for others.", |it| it.heard()?.copies),
-    ("stranded_messages", "Its messages and copies that wait for an heir.", |it| it.heard()?.stranded),
+    ("stranded_messages", "Its messages and copies that await takeover.", |it| it.heard()?.stranded),
     ("adopted_messages_total", "Messages that it has adopted.", |it| it.heard().map(|_| it.adopted)),
     ("alone", "Whether it takes mail without copies.", |it| Some(it.heard()?.alone.into())),
     ("lease", "Whether it may deliver shared mail.", |it| it.led().map(|_| it.has_lease.into())),
@@ -170,19 +170,19 @@ fn gauges(datacenters: &[Datacenter]) -> Gauges {
     // copy. Label `keeper`: the backup datacenter.
     out.family(
         "fleet_keeper_behind",
-        "Whether a keeper answers, and yet lags behind the datacenter.",
+        "Whether a backup answers, and yet lags behind the datacenter.",
         by_keeper(&is_behind),
     );
     // Note: Label: `keeper`.
     out.family(
         "fleet_keeper_owed_messages",
-        "Messages whose latest state a keeper lacks.",
+        "Messages whose latest state a backup datacenter lacks.",
         by_keeper(&|_, it| Some(it.owed)),
     );
     // Note: Known once the two have compared their messages. Label: `keeper`.
     out.family(
         "fleet_keeper_behind_seconds",
-        "Age of the oldest change that a keeper lacks.",
+        "Age of the oldest change that a backup datacenter lacks.",
         by_keeper(&|_, it| Some(it.behind_ms? / 1000)),
     );
     out

@@ -192,10 +192,10 @@ impl Sample {
             let series = |(name, state)| (format!("{{output=\"{name}\"}}"), value(state) as f64);
             status.outputs.iter().map(series).collect()
         };
-        let help = "Whether a log or journal is blocked, or cannot be written.";
+        let help = "Whether a log or the trace data is blocked, or cannot be written.";
         // Note: Label `output`: `mail_log`, `diagnostics` or `trace_journal`.
         out.family("output_failing", help, by_output(|state| state.problem.is_some().into()));
-        let help = "Lines that a log or journal did not take.";
+        let help = "Lines that a log or the trace data did not take.";
         // Note: Label: `output`.
         out.family("output_dropped_lines_total", help, by_output(|state| state.dropped_lines));
     }

@@ -125,7 +125,7 @@ impl Job {
             match end {
                 Err(why) if runs.failures == FAILURES_TOLD => {
                     let text = format!(
-                        "We could not read your directory {FAILURES_TOLD} times in a row.\n\n{}\n\nYour list of mailboxes \
+                        "We could not read your directory {FAILURES_TOLD} times in a row.\n\n{}\n\nYour recipient list \
                          stays as it is, so mail to new addresses may be refused. We keep trying.\n\nCheck the settings:",
                         why.replace('`', "")
                     );

@@ -99,16 +99,16 @@ impl<'a> Facts<'a> {
                     Some(read) => {
                         (*read, Time(read.0 + UNREAD_MS), "it is gone, and nothing later was fetched")
                     }
-                    None => (Time(0), now, "its store did not answer"),
+                    None => (Time(0), now, "its log archive did not answer"),
                 });
             }
             let Ok((measured, held)) = answer else {
-                sources.push(format!("The log store \"{}\" did not answer.", store.name));
+                sources.push(format!("The log archive \"{}\" did not answer.", store.name));
                 continue;
             };
             stored.entry(store.cluster.clone()).or_insert((
                 if is_former { FORMER.into() } else { datacenter.unwrap_or_default() },
-                format!("the log store \"{}\"", store.name),
+                format!("the log archive \"{}\"", store.name),
                 measured,
             ));
             holdings.push(held);
@@ -147,11 +147,11 @@ impl<'a> Facts<'a> {
                 Some(measured) => {
                     _ = stored.insert(
                         cluster.cluster,
-                        (cluster.name.clone(), "the nodes' journals".into(), measured),
+                        (cluster.name.clone(), "the nodes' trace data".into(), measured),
                     )
                 }
                 None if terms.reads_journals => {
-                    facts.add_gap(Time(0), now, &cluster.name, "neither it nor a store answered")
+                    facts.add_gap(Time(0), now, &cluster.name, "neither it nor a log archive answered")
                 }
                 None => {}
             }
@@ -190,7 +190,7 @@ impl<'a> Facts<'a> {
                     read,
                     end,
                     &node_name(name, node),
-                    "not read: it is away, or the reader is behind",
+                    "not read: it is unreachable, or the reader is behind",
                 );
             }
         }

@@ -89,7 +89,7 @@ impl Facts<'_> {
         it.answer(
             "TLS between nodes",
             Configured,
-            "Nodes, datacenters and log stores always use TLS with a certificate at both ends.",
+            "Nodes, datacenters and log archives always use TLS with a certificate at both ends.",
         );
         for (node, status) in self.statuses().filter(|_| self.customer.is_none()) {
             status.certificates.iter().for_each(|it| {
@@ -196,7 +196,7 @@ impl Facts<'_> {
         );
         it.answer("Erasure on every node", Measured.if_met(unconfirmed == 0), match unconfirmed {
             0 => "Every node recorded the erasure of every finished message.".into(),
-            _ => format!("For {}, a node has recorded no erasure. It is away, lost that record, or never had the message.", number(unconfirmed, "finished message|finished messages")),
+            _ => format!("For {}, a node has recorded no erasure. It is unreachable, lost that record, or never had the message.", number(unconfirmed, "finished message|finished messages")),
         });
         it.answer("Longest wait", Measured, self.longest_wait()?);
         it.list("Late erasures", &["Erased", "Queue id", "Node", "Seconds"], figures.late.clone());

@@ -50,17 +50,15 @@ impl Facts<'_> {
             _ if self.stores.stores.is_empty() => it.answer(
                 "Retention",
                 NotMet,
-                "The service runs no log store. Only the nodes keep logs, and nothing is archived.",
+                "The service runs no log archive. Only the nodes keep logs, and nothing is archived.",
             ),
-            names => it.answer(
-                "Retention",
-                NotMet,
-                format!("The logs of {} have no store, and are not archived.", listed(names)),
-            ),
+            names => {
+                it.answer("Retention", NotMet, format!("The logs of {} have no log archive.", listed(names)))
+            }
         }
         it.answer("Completeness of the log", (if self.has_records { Measured } else { NoData }).if_met(self.gaps.total == 0), match self.gaps.total {
-            0 if !self.has_records => "No journal or store covers these days.".into(),
-            0 => "No node or store reports a gap.".into(),
+            0 if !self.has_records => "No trace data or log archive covers these days.".into(),
+            0 => "No node or log archive reports a gap.".into(),
             gaps => format!("Records may be missing for {} of time. All figures about mail and operators leave those out.", number(gaps, "span|spans")),
         });
         let mut archives = Cases::default();
@@ -74,7 +72,7 @@ impl Facts<'_> {
         });
         let state = match overdue {
             0 if all_answer => "A day is archived an hour after its end".into(),
-            0 => "A store did not answer".into(),
+            0 => "A log archive did not answer".into(),
             _ => number(overdue, "day is overdue|days are overdue"),
         };
         if !self.stores.stores.is_empty() {
@@ -129,7 +127,7 @@ impl Facts<'_> {
             "HIPAA 164.312(a)(2)(iv); NIST 3.13.11, 3.13.16; 22 CFR 120.54",
         );
         let (mark, nodes) = self.of_all_nodes(|it| it.at_rest.as_ref().is_some_and(|it| it.key.is_some()));
-        it.answer("Encryption at rest", mark, format!("{nodes} encrypt mail and the trace journal with AES-256-GCM. Their mail log, which names senders and recipients, is not encrypted. The system cannot see whether disks are encrypted."));
+        it.answer("Encryption at rest", mark, format!("{nodes} encrypt mail and the trace data with AES-256-GCM. Their mail log, which names senders and recipients, is not encrypted. The system cannot see whether disks are encrypted."));
         it.answer("Validated cryptography", NotMet, "NIST 3.13.11 requires FIPS-validated cryptography. That of Holdfast and of its archives is not validated.");
         it.answer("End-to-end encryption", NotMet, "A relay sees mail unless its sender encrypts it, so 22 CFR 120.54(a)(5) does not cover it. Handling of ITAR data rests on (a)(2): US persons in the United States.");
         it

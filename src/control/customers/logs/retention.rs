@@ -231,7 +231,8 @@ impl Caller {
                 .stores
                 .ask::<Option<String>>(&it.store.name, &StoreQuestion::Day(id.clone(), day), DAY_TIMEOUT)
                 .await;
-            let silent = || ServiceError::Unavailable("A log store does not answer. Try again later.".into());
+            let silent =
+                || ServiceError::Unavailable("A log archive does not answer. Try again later.".into());
             let part = part.map_err(|_| silent())?.ok_or_else(|| {
                 ServiceError::invalid("day", "This day is too large for a download. Ask us for an export.")
             })?;
@@ -239,6 +240,6 @@ impl Caller {
         }
         Some(all)
             .filter(|it| !it.is_empty())
-            .ok_or_else(|| ServiceError::invalid("day", "No log store has anything of that day."))
+            .ok_or_else(|| ServiceError::invalid("day", "No log archive has anything of that day."))
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct StoreSearch<'a> {
 }
 
 fn name_of(store: &StoreStatus) -> String {
-    store.datacenter.as_ref().map_or("The log store".into(), |name| format!("The log store of {name}"))
+    store.datacenter.as_ref().map_or("The log archive".into(), |name| format!("The log archive of {name}"))
 }
 
 impl<'a> StoreSearch<'a> {

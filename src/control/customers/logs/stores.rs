@@ -72,7 +72,7 @@ impl Service {
             });
             if store.cluster != cluster {
                 return Err(ServiceError::Refused(format!(
-                    "{name} is the store of another cluster; issue a certificate with a new name"
+                    "{name} is the log archive of another cluster; issue a certificate with a new name"
                 )));
             }
             // An anchor never moves back, so a store cannot rewrite its past.
@@ -80,7 +80,7 @@ impl Service {
                 store.head = head.clone();
             }
             if known.is_none() {
-                tx.reserve(&LogStore::all(), STORES_MAX, "log stores")?;
+                tx.reserve(&LogStore::all(), STORES_MAX, "log archives")?;
             }
             if known.as_ref() != Some(&store) {
                 tx.put(&key, &store)?;
@@ -110,7 +110,7 @@ impl Caller {
         self.change(|tx| {
             let key = LogStore::all().key(name);
             tx.get(&key)?.ok_or_else(|| {
-                ServiceError::Refused("no store has that name; see `holdfast logs status`".into())
+                ServiceError::Refused("no log archive has that name; see `holdfast logs status`".into())
             })?;
             tx.delete(&key);
             archiving::forget(tx, name);

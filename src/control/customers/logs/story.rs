@@ -146,7 +146,7 @@ impl Caller {
         for AskedCluster { name, .. } in clusters.iter().filter(|it| it.nodes.is_empty()) {
             if story.datacenters.iter().any(|it| it.name == *name && it.answered) {
                 story.missing.push(format!(
-                    "Datacenter {name} did not answer; its log store may lack the latest steps."
+                    "Datacenter {name} did not answer; its log archive may lack the latest steps."
                 ));
             }
         }

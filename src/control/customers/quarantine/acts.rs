@@ -36,7 +36,7 @@ const REQUESTS: Allowance =
 
 const NOBODY_TO_ASK: &str = "Nobody was asked, because no administrator of your organization has a confirmed account \
                              with us. Tell the person who runs your mail, or ask the sender to write again.";
-const DIVERTED: &str = "Our staff or your reseller have changed the relay since this message came. So only somebody \
+const DIVERTED: &str = "Our staff or your reseller have changed the destination server since this message came. So only somebody \
                         who may read the message can release it.";
 /// Why mail for a domain that the customer has lost stays where it is.
 pub const FORMER_DOMAIN: &str =

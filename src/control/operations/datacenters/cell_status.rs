@@ -36,7 +36,7 @@ impl FleetStatus {
         match &joined[..] {
             all if all.iter().all(|it| it.state == "joined") => None,
             all if !all.iter().any(|it| it.is_working()) => Some(format!(
-                "cell {cell} is silent: its waiting mail stands still, and lists and counts lack it and its quarantine"
+                "cell {cell} is unreachable: its waiting mail stands still, and lists and counts lack it and its quarantine"
             )),
             [only] if only.state == "open" => Some(format!(
                 "cell {cell} has only {}, so it cannot copy mail: add a cluster to it",
@@ -68,7 +68,7 @@ impl FleetStatus {
         let own = Vec::from_iter(self.clusters.iter().filter(|it| it.datacenter == name));
         let has_heir = |line: &&ClusterLine| self.others(&line.name).any(ClusterLine::is_working);
         (own.len() > 1 && own.iter().all(|it| it.state == "silent" && has_heir(it)))
-            .then(|| format!("all of {name} is silent: holdfast fleet take-over --datacenter {name}"))
+            .then(|| format!("all of {name} is unreachable: holdfast fleet take-over --datacenter {name}"))
     }
 }
 
@@ -103,7 +103,7 @@ fn a_silent_cell_is_a_problem_and_a_closed_one_says_what_is_left() {
         }
     }
     assert_eq!(judged(|_| {}), "");
-    assert!(judged(|it| silence(it, !it.cell.is_first())).starts_with("cell 2 is silent"));
+    assert!(judged(|it| silence(it, !it.cell.is_first())).starts_with("cell 2 is unreachable"));
     assert!(judged(|it| silence(it, it.datacenter == "lv")).ends_with("take-over --datacenter lv"));
     assert!(judged(|it| close(it, 2)).ends_with("0 messages waiting, and 4 in quarantine"));
     assert!(judged(|it| close(it, 0)).ends_with("remove --cell 2"));

@@ -117,7 +117,7 @@ impl Operations {
             return Ok(false);
         } else if is_silent {
             return Err(Refused(format!(
-                "cell {cell} is silent, and may have mail. Start it; only if all its disks are gone for good, say --force"
+                "cell {cell} is unreachable, and may have mail. Start it; only if all its disks are gone for good, say --force"
             )));
         }
         // Without its heir, a lost cluster that returns would deliver its mail again.

@@ -171,7 +171,7 @@ impl ClusterFacts {
     pub(super) fn faults(&self, name: &str, region: &str) -> Vec<String> {
         let deaf = self.addresses.iter().filter(|(_, address)| address.is_empty());
         let deaf = deaf.map(|(id, _)| {
-            format!("node {id} of {name} has no [fleet] listen; add it to the node file, and reload the node")
+            format!("node {id} of {name} has no [fleet] listen; add it to the configuration file, and reload the node")
         });
         let in_words = |region: &str| match region {
             "" => "no region".into(),

@@ -126,7 +126,7 @@ fn check_datacenter(
     {
         Some((other, _)) => Err(Refused(format!(
             "{name} and {other} are both in the datacenter {datacenter}, so one fire would destroy a message and its \
-             copy. For more capacity, say --cell 2; if only their node files are wrong, correct them or say --force"
+             copy. For more capacity, say --cell 2; if only their configuration files are wrong, correct them or say --force"
         ))),
         None => Ok(()),
     }

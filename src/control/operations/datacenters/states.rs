@@ -240,7 +240,7 @@ impl Operations {
         }
         if let Some(away) = status.others(name).find(|other| other.state != "lost" && !other.is_working()) {
             return Err(Refused(format!(
-                "{}. A drain needs all keepers; bring it back, or take it over",
+                "{}. A drain needs all backup datacenters; bring it back, or take it over",
                 away.absence()
             )));
         } else if let Some((other, why)) = status
@@ -379,7 +379,10 @@ impl Operations {
         let left =
             others().filter_map(|other| other.stranded).chain(own_mail).fold(self.rows_of(number), u64::max);
         if left > 0 {
-            return Err(Refused(format!("no heir has adopted {} yet; {remedy}", counted(left, "message"))));
+            return Err(Refused(format!(
+                "no successor has adopted {} yet; {remedy}",
+                counted(left, "message")
+            )));
         }
         if status.all_others(name).any(|other| other.primary) {
             Ok(())
@@ -424,7 +427,7 @@ impl Operations {
         }
         let own = &table.own_member().name;
         Err(Refused(format!(
-            "this is {own}; name a node file of {name} with --config, or set HOLDFAST_FLEET"
+            "this is {own}; name a configuration file of {name} with --config, or set HOLDFAST_FLEET"
         )))
     }
 
@@ -434,7 +437,9 @@ impl Operations {
         if number != table.own {
             return Ok((table, number));
         }
-        Err(Refused(format!("this is {name} itself; name a node file of another cluster with --config")))
+        Err(Refused(format!(
+            "this is {name} itself; name a configuration file of another cluster with --config"
+        )))
     }
 
     fn table_and_number(&self, name: &str) -> Result<(FleetTable, ClusterNumber), OperationError> {

@@ -210,8 +210,8 @@ impl ClusterLine {
         let since = self.heard_ms.map(|ms| format!(" for {}", short_duration(ms / 1000))).unwrap_or_default();
         match &self.why_silent {
             _ if self.is_heard() => format!("{} has no leader", self.name),
-            Some(why) => format!("{} is silent{since}: {why}", self.name),
-            None => format!("{} is silent{since}", self.name),
+            Some(why) => format!("{} is unreachable{since}: {why}", self.name),
+            None => format!("{} is unreachable{since}", self.name),
         }
     }
 }
@@ -304,9 +304,9 @@ impl FleetStatus {
             ),
             (
                 (waiting + quarantined).saturating_sub(self.unshared),
-                "that it had shared; it leaves them to its heir, which lacks any that came while the heir was away",
+                "that it had shared; it leaves them to its successor, which lacks any that came while the successor was unreachable",
             ),
-            (quarantined, "in quarantine, among those above; nobody can recover them from here"),
+            (quarantined, "in quarantine, among those above; nobody can release them from here"),
             (copies, "of other datacenters, as copies"),
         ];
         let kinds = kinds
@@ -379,14 +379,15 @@ impl FleetStatus {
         let why_behind = line.why_behind.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         let stranded = line.stranded.filter(|rows| *rows > 0);
         let own = [
-            line.alone
-                .then(|| format!("{name} stands alone: its new mail has no copy in another datacenter")),
+            line.alone.then(|| {
+                format!("{name} runs without remote copies: its new mail is in no other datacenter")
+            }),
             (line.state == "lost").then(|| format!("{name} was taken over, and has not noticed yet")),
             line.why_no_copies.as_ref().map(|why| format!("{name} takes no copies: {why}")),
             (!line.has_settings() && !is_primary_away)
                 .then(|| format!("the settings of {name} are not current{why_behind}")),
             stranded.map(|rows| {
-                format!("{name} holds {} that no heir has adopted yet", counted(rows, "message"))
+                format!("{name} holds {} that no successor has adopted yet", counted(rows, "message"))
             }),
         ];
         own.into_iter().flatten().chain(behind).collect()
@@ -400,7 +401,7 @@ impl FleetStatus {
                 format!("{name} was drained. If it stays off: holdfast fleet remove {name}")
             }
             "joined" if self.others(name).next().is_none() => format!(
-                "{name} needs a keeper in another datacenter: holdfast fleet add NAME --cell {}",
+                "{name} needs a backup in another datacenter: holdfast fleet add NAME --cell {}",
                 line.cell
             ),
             "drained" if self.others(name).any(|other| other.state == "closed") => return None,
@@ -458,14 +459,14 @@ fn each_fault_is_a_problem() {
         status.problems.join("; ")
     };
     assert_eq!(judged(|_| {}), "");
-    assert_eq!(judged(|it| it.heard_ms = Some(48_000)), "lv is silent for 48s");
+    assert_eq!(judged(|it| it.heard_ms = Some(48_000)), "lv is unreachable for 48s");
     assert_eq!(judged(|it| it.leader = None), "lv has no leader");
     assert_eq!(judged(|it| it.keepers[0].behind_ms = Some(9000)), "la is 9s behind lv, and lacks 3 changes");
     assert!(judged(|it| it.keepers[0].behind_ms = None).contains("not been compared"));
     assert!(judged(|it| (it.primary, it.leader) = (true, None)).contains("no setting changes"));
     assert!(judged(|it| it.steering.flapping = true).contains("lv is flapping"));
     assert!(judged(|it| it.steering.load_percent = Some(90)).contains("high load"));
-    assert!(judged(|it| it.alone = true).contains("stands alone"));
+    assert!(judged(|it| it.alone = true).contains("runs without remote copies"));
     assert!(judged(|it| it.settings = "behind".into()).contains("settings"));
     assert!(judged(|it| it.why_no_copies = Some("full".into())).contains("takes no copies"));
     assert!(judged(|it| it.stranded = Some(2)).contains("2 messages"));

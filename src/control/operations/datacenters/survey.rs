@@ -113,8 +113,7 @@ impl Operations {
     /// If this cluster is in no fleet, or this node does not steer.
     pub fn fleet_availability(&self, span_s: u64) -> Result<Availability, OperationError> {
         self.fleet_table()?;
-        let remedy =
-            "nothing is measured: set [fleet] probe = true and `public` in all node files, and send SIGHUP";
+        let remedy = "nothing is measured: set [fleet] probe = true and `public` in all configuration files, and send SIGHUP";
         self.steering.availability(span_s).ok_or_else(|| OperationError::Refused(remedy.into()))
     }
 

@@ -100,9 +100,9 @@ fn objection(
     }
     let why = match &report.why_no_copies {
         Some(why) => format!("takes no copies ({why})"),
-        None if report.is_alone => "stands alone".into(),
+        None if report.is_alone => "runs without remote copies".into(),
         None if !report.has_lease => "has no lease".into(),
-        None if report.stranded > 0 => "has mail that waits for its heir".into(),
+        None if report.stranded > 0 => "has mail that awaits takeover".into(),
         None => return None,
     };
     Some(format!("{name} {why}"))

@@ -141,12 +141,10 @@ fn step_of(key: &hmac::Key, at_ms: u64, event: &MailEvent<'_>) -> Option<MailSte
 
 fn why_incomplete(coverage: &Coverage, since: Time) -> Option<&'static str> {
     match coverage.from {
-        None => Some("keeps no trace journal (see [trace] keep)"),
-        Some(from) if from > since => {
-            Some("has a trace journal that does not reach back to the drill's start")
-        }
+        None => Some("keeps no trace data (see [trace] keep)"),
+        Some(from) if from > since => Some("has trace data that does not reach back to the drill's start"),
         Some(_) if coverage.gaps.iter().any(|gap| gap.cause != GapCause::Crash) => {
-            Some("has a gap in its trace journal")
+            Some("has a gap in its trace data")
         }
         Some(_) => None,
     }

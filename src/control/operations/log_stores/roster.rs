@@ -59,7 +59,7 @@ impl Stores {
     pub(crate) fn failures(self) -> impl Iterator<Item = String> {
         let failing = self.stores.into_iter().filter(|it| !it.problems.is_empty());
         failing
-            .map(|it| format!("the log store \"{}\" is failing; see `holdfast logs status`", it.store.name))
+            .map(|it| format!("the log archive \"{}\" is failing; see `holdfast logs status`", it.store.name))
     }
 
     /// True if each cluster has a store, and all work.

@@ -205,7 +205,7 @@ impl Roster {
         } else if let Some((_, FleetMember { name, datacenter, .. })) = mates.iter().find(is_beside) {
             return Err(format!(
                 "cell {cell} already has {name} in the datacenter {datacenter}, and its copies must lie in different \
-                 ones; check --cell, and `datacenter` in the node files of {}",
+                 ones; check --cell, and `datacenter` in the configuration files of {}",
                 member.name
             ));
         }

@@ -84,7 +84,7 @@ async fn list(cx: Context) -> PageResult {
             }))
         }
     };
-    Screen::new("Directories", body).lead("Keep your lists of mailboxes up to date by themselves.").ok()
+    Screen::new("Directories", body).lead("Keep your recipient lists up to date by themselves.").ok()
 }
 
 async fn script(_: Context) -> PageResult {

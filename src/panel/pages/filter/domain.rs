@@ -280,7 +280,7 @@ async fn open_mailbox(cx: Context) -> PageResult {
             return Reply::redirect(mailbox_page(cx.param("customer"), &found.address, "filter")).ok();
         }
         Err(ServiceError::NotFound) => {
-            cx.reject(Failure::invalid("mailbox", "Enter an address from this domain's list of mailboxes."))?
+            cx.reject(Failure::invalid("mailbox", "Enter an address from this domain's recipient list."))?
         }
         Err(error) => cx.reject(error)?,
     }

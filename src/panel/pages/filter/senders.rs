@@ -31,7 +31,7 @@ pub(in crate::pages) fn action(entry: &SenderEntry) -> Markup {
 fn of_mailboxes(cx: &Context, entries: &[(String, SenderEntry)]) -> Markup {
     let row = |(name, entry): &(String, SenderEntry)| {
         let address = format!("{name}@{}", cx.param("domain"));
-        let mailbox = html! { @if name.is_empty() { span.muted { "Not in the list of mailboxes" } } @else {
+        let mailbox = html! { @if name.is_empty() { span.muted { "Not in the recipient list" } } @else {
             a href=(mailbox_page(cx.param("customer"), &address, "senders")) { bdi { (address) } }
         } };
         vec![mailbox, html! { bdi { (entry.sender) } }, action(entry), ui::date(entry.changed_at.0)]

@@ -151,7 +151,7 @@ fn consequences(terms: &CustomersReseller, new: Option<&str>) -> Markup {
                     p { "Single sign-on is turned off, because the customer has not confirmed " (issuer) ". People without a password will need a reset." }
                 }))
             }
-            p { "Afterward, review what it has set up: relays, contacts for notices, directories, and credentials for outgoing mail." }
+            p { "Afterward, review what it has set up: destination servers, contacts for notifications, directories, and credentials for outgoing mail." }
         }
     }
 }

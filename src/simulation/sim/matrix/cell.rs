@@ -138,12 +138,14 @@ impl Cell {
             (Part::Disk, Hung, Place::Datacenter) => &["disk", "no leader"],
             (Part::Disk, ..) => &["disk"],
             (Part::PeerLink, ..) => &["cannot call", "does not answer", "no leader"],
-            (Part::FleetLink, ..) => &["other datacenter", "silent"],
+            (Part::FleetLink, ..) => &["other datacenter", "is unreachable", "silent"],
             // It has no lookup to fail until it leads.
             (Part::Resolver, NoCallsOut, Place::Follower) => &[],
             (Part::Resolver, Slow | Hung | NoCallsOut, _) => &["name server"],
             (Part::Clock, Flapping, Place::Datacenter) => &[],
-            (Part::Clock, Hung | Flapping, _) => &["cannot call", "does not answer", "silent"],
+            (Part::Clock, Hung | Flapping, _) => {
+                &["cannot call", "does not answer", "is unreachable", "silent"]
+            }
             (Part::Scanner, Hung | Refused, _) => &["scanner"],
             (Part::LogReader, Hung | Full, _) => &["mail log"],
             _ => &[],

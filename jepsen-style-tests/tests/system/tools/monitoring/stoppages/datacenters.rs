@@ -66,7 +66,7 @@ fn p1_mail_leaves_a_firewalled_datacenter_through_another() {
     wait_for("the mail", PATIENCE, || site.server.count() == 3);
     assert!(site.server.taken().iter().any(|it| it.digest == Some(digest(&message("large", 900_000)))));
     wait_said(&fleet, "la", "fleet status", "lv: mail for clinic.example leaves through la");
-    assert_refused(&fleet, "lv", "route check clinic.example", "its mail takes a detour through la");
+    assert_refused(&fleet, "lv", "route check clinic.example", "its mail is delivered through la");
     assert_alert(scrape(&fleet).as_ref(), "MailDetoured");
     assert_eq!(
         api.post(&format!("{route}/check"), Value::Null).assert_text(refused).json()["good"],

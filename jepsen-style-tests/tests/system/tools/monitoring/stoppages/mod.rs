@@ -93,7 +93,7 @@ stoppages! {
         },
         heal: |world| world.clinic.block(&[]),
         lights: Lights { check_passes: false, alerts: "DestinationDown MailStranded", ..UNREACHABLE },
-        status_says: "mail for clinic.example is stranded",
+        status_says: "clinic.example is unreachable from the leader",
         drill_says: BROKEN,
     },
     paused: Stoppage {
