@@ -116,7 +116,9 @@ impl BackupFile {
         );
         let people = irregular(counts.people, "person", "people");
         let keys = count(counts.api_keys, "API key");
-        println!("panel      {}, {people}, {keys}", count(counts.customers, "customer"));
+        if counts.customers + counts.people + counts.api_keys > 0 {
+            println!("panel      {}, {people}, {keys}", count(counts.customers, "customer"));
+        }
         let records = count(counts.audit_records, "audit record");
         println!("operators  {}, {records}", count(counts.revocations, "revocation"));
     }

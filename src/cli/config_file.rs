@@ -24,7 +24,7 @@ use super::parse::{rate_limit, route_host};
 use super::route_options::hourly_rate;
 
 const HEAD: &str = "# The configuration of a Holdfast cluster. `holdfast apply` makes the cluster match this file,\n\
-                    # and removes what it lacks. The domains of customers are set up in the panel instead.\n";
+                    # and removes what it lacks.\n";
 
 /// The content of a file, or of a cluster, with all names in normal form.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -70,7 +70,7 @@ pub const ROLLING_RESTART: Drill = drill(
 pub const POWER_FEED: Drill = drill("power-feed", "A power feed fails", Cause::Operator(Feed::Power), 30);
 pub const NETWORK_FEED: Drill = drill("network-feed", "A network fails", Cause::Operator(Feed::Network), 30);
 pub const CUSTOMER_OUTAGE: Drill =
-    drill("customer-outage", "A customer's server is down", Cause::SinkOutage, 20);
+    drill("customer-outage", "A destination server is down", Cause::SinkOutage, 20);
 pub const FULL_DISK: Drill =
     drill("full-disk", "A node's disk is full", Cause::Node(Fault::FullDisk, Target::Follower), 10);
 pub const SLOW_DISK: Drill =
@@ -142,7 +142,7 @@ impl Cause {
             Cause::Handover => "The leader was told to hand over, as by “holdfast cluster transfer”.",
             Cause::SinkOutage => {
                 "The drill's own destination server answered every connection and every new message with 421 \
-                 and hung up. The cluster retried on its normal schedule. No real customer was affected."
+                 and hung up. The cluster retried on its normal schedule. No real mail was affected."
             }
             Cause::Node(Fault::Crash, _) => {
                 "The node replaced its process by an idle program (execve). As with SIGKILL, it lost its \

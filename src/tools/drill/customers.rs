@@ -124,10 +124,10 @@ impl CustomerMail {
         let possibly = self.possibly_twice.unwrap_or(0);
         let side = if self.exceeds_bound() { "above" } else { "within" };
         let seen =
-            format!("customers got {}, {side} the bound of {}", counted(twice, "duplicate"), self.twice_max);
+            format!("recipients got {}, {side} the bound of {}", counted(twice, "duplicate"), self.twice_max);
         match (twice, possibly) {
-            (0, 0) => self.has_unrecorded.then(|| "customers may have got duplicates".into()),
-            (0, _) => Some(format!("customers may have got up to {}", counted(possibly, "duplicate"))),
+            (0, 0) => self.has_unrecorded.then(|| "recipients may have got duplicates".into()),
+            (0, _) => Some(format!("recipients may have got up to {}", counted(possibly, "duplicate"))),
             (_, 0) if self.has_unrecorded => Some(format!("{seen}, and possibly more")),
             (_, 0) => Some(seen),
             _ => Some(format!("{seen}, and possibly up to {possibly} more")),

@@ -61,7 +61,7 @@ pub(super) async fn gather_all(
         Box::pin(read_routes_and_ledger(link, setup, evidence)).await;
     }
     // Last, so that the count includes as many repeats as possible.
-    timeline.event("counting customers' mail in each node's trace data");
+    timeline.event("counting real mail in each node's trace data");
     for ((link, _), evidence) in clusters.iter().zip(&mut all) {
         for member in &link.members {
             let mail = Box::pin(read_customer_mail(link, timeline, member.id)).await;

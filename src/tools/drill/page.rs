@@ -90,7 +90,7 @@ fn verdict(summary: &Summary) -> Markup {
 fn customer_mail(summary: &Summary) -> Markup {
     html! {
         section.whole {
-            h2 { "Customers' mail during the drill" }
+            h2 { "Real mail during the drill" }
             table {
                 @for (label, value, is_alarming) in summary.customer_mail.rows() {
                     tr { td { "Messages " (label) } td.number.bad[is_alarming] { (value) } }
@@ -124,7 +124,7 @@ fn plots(summary: &Summary) -> Markup {
             p.note { "The rate is lower while a node is out, because the drill does not redirect its share." }
         }
         (plot::curves(summary, "Longest wait of a sender at a living node", &waits, measured_duration))
-        (plot::curves(summary, &format!("Messages in the {queue}, customers' mail included"), &queued, count))
+        (plot::curves(summary, &format!("Messages in the {queue}, real mail included"), &queued, count))
     }
 }
 

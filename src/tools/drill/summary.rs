@@ -314,7 +314,7 @@ impl Summary {
         let row = |(label, value, _): (&str, String, bool)| figures.row(&[&format!("  {label}"), &value]);
         let mut lines = vec![String::from("test mail")];
         lines.extend(self.figure_rows().map(row));
-        lines.push("\ncustomers' mail".into());
+        lines.push("\nreal mail".into());
         lines.extend(self.customer_mail.rows().map(row));
         for (name, balances) in self.balances() {
             lines.extend(balance_lines(name.unwrap_or("whole cluster"), balances));

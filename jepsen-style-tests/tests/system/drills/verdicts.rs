@@ -23,7 +23,7 @@ fn p4_a_drill_counts_the_duplicates_that_a_customer_gets() {
     let twice = customer.count() - BACKLOG;
     println!("{counted}: {}", result["headline"]);
     assert!(twice > 0 && counted["twice"] == twice && counted["accepted"] == BACKLOG, "{twice}");
-    let headline = format!("All promises were kept; customers got {twice} duplicate");
+    let headline = format!("All promises were kept; recipients got {twice} duplicate");
     assert!(result["headline"].as_str().unwrap().starts_with(&headline));
     let published = result.to_string() + &drill.report(&result);
     assert!(!published.contains("stall@"));

@@ -178,7 +178,7 @@ impl<'a> Judge<'a> {
         }));
         if !self.customers.limits.is_empty() {
             let reason = self.customers.limits.join("; ");
-            all.push(NotShown { name: "customer_mail", subject: "Customers' mail", reason });
+            all.push(NotShown { name: "customer_mail", subject: "Real mail", reason });
         }
         if checks.iter().any(|check| check.name == "routes" && check.verdict == Kept)
             && let (Unchecked, reason) = self.in_each(|own| {

@@ -382,7 +382,7 @@ fn a_crashed_leader_leaves_the_number_of_duplicates_unknown() {
     let [cluster, fleet] = [cluster, fleet].map(|case| case.judge().customers);
     assert_eq!((cluster.twice, cluster.possibly_twice), (None, Some(2)));
     assert_eq!((fleet.twice, fleet.possibly_twice), (None, None));
-    assert_eq!(fleet.repeats_in_words().unwrap(), "customers may have got duplicates");
+    assert_eq!(fleet.repeats_in_words().unwrap(), "recipients may have got duplicates");
 }
 
 #[test]
@@ -402,11 +402,11 @@ fn every_form_of_the_result_says_what_was_not_shown() {
         assert_eq!(page.matches("? Not shown").count(), summary.not_shown.len());
         assert_eq!(record.verdict == Kept && !record.title.contains("Not shown"), names.is_empty());
     }
-    const NO_MAIL: &str = "No promise was seen to break. Not shown: customers' mail";
+    const NO_MAIL: &str = "No promise was seen to break. Not shown: real mail";
     const NO_ROUTES: &str = "No promise was seen to break. Not shown: working routes";
     const UNCHECKED: &str = "Not everything could be checked";
     check("", "", "All promises were kept", |_| {});
-    check("", "", "All promises were kept; customers got 2 duplicates, within the bound of 2", |c| {
+    check("", "", "All promises were kept; recipients got 2 duplicates, within the bound of 2", |c| {
         c.repeat_for_customers(1, 2);
     });
     check("customer_mail", "none was delivered", NO_MAIL, |c| c.mail(1).steps.clear());
@@ -417,7 +417,7 @@ fn every_form_of_the_result_says_what_was_not_shown() {
         c.mail(2).why_incomplete = Some("has a gap".into())
     });
     check("", "", "All promises were kept", |c| c.mail(2).has_crashed = true);
-    let crashed = NO_MAIL.replace(". ", "; customers may have got up to 2 duplicates. ");
+    let crashed = NO_MAIL.replace(". ", "; recipients may have got up to 2 duplicates. ");
     check("customer_mail", "node 1 crashed", &crashed, |c| c.mail(1).has_crashed = true);
     check("erasure", "node 2 could not be searched", UNCHECKED, |c| _ = c.evidence.searches.remove(&2));
     check("routes", "0 of 1 route work", UNCHECKED, |c| {
