@@ -131,7 +131,8 @@ impl World {
 
     /// Waits for the next message that a server takes.
     fn arrival(&self) -> String {
-        wait_for("a message", TIMEOUT, || self.inbox.count() > 0);
+        let has_arrived = waited(TIMEOUT, || self.inbox.count() > 0);
+        assert!(has_arrived, "no message arrived:\n{}", self.machines.run(OPERATOR, "holdfast trace example.org"));
         String::from_utf8(self.inbox.drain().remove(0).1.octets).unwrap()
     }
 
@@ -210,7 +211,9 @@ fn applications_send_signed_mail_by_address_by_password_and_through_a_smarthost(
     let World { machines, dns, inbox } = &world;
     let judge =
         OpenDmarc::start(inbox.address().rsplit(':').next().unwrap().parse().unwrap(), "nobody").unwrap();
-    let _stranger = world.server(STRANGER, "example.net", &judge.postfix.address(), "");
+    // The judge relays for loopback only.
+    let from_loopback = "smtp_bind_address = 127.0.0.1\n";
+    let _stranger = world.server(STRANGER, "example.net", &judge.postfix.address(), from_loopback);
     let publish = |zone_line: &str| {
         let name = zone_line.split_whitespace().next().unwrap().trim_end_matches(".example.org.");
         let text = String::from_iter(zone_line.split('"').skip(1).step_by(2));
