@@ -102,7 +102,8 @@ pub(super) async fn check(
     let signature = dmarc::Identifier { domain: signer, verdict: Verdict::Pass };
     match dmarc::check(&records.begin(), &author, None, &[signature]).await.verdict {
         Verdict::Pass => findings.ok(format!("a signature of {signer} passes DMARC for {hostname}")),
-        Verdict::None => findings.warn(format!("_dmarc.{signer} has no record; publish \"v=DMARC1; p=reject\"")),
+        // A stricter policy could get the mail of the domain's other senders refused.
+        Verdict::None => findings.warn(format!("_dmarc.{signer} has no record; publish \"v=DMARC1; p=none\"")),
         other => findings.warn(format!(
             "DMARC gives {} for mail from {hostname}; _dmarc.{signer} needs one valid record, without adkim=s",
             other.as_str()
