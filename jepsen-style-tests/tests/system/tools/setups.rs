@@ -132,7 +132,11 @@ impl World {
     /// Waits for the next message that a server takes.
     fn arrival(&self) -> String {
         let has_arrived = waited(TIMEOUT, || self.inbox.count() > 0);
-        assert!(has_arrived, "no message arrived:\n{}", self.machines.run(OPERATOR, "holdfast trace example.org"));
+        assert!(
+            has_arrived,
+            "no message arrived:\n{}",
+            self.machines.run(OPERATOR, "holdfast trace example.org")
+        );
         String::from_utf8(self.inbox.drain().remove(0).1.octets).unwrap()
     }
 
