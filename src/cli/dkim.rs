@@ -151,6 +151,9 @@ fn print(mail: &str, ServiceKeys { keys, why_unsigned, .. }: &ServiceKeys) {
             println!("{mail} is not signed yet.");
         }
         Some(why) => println!("{mail} is not signed: {why}."),
+        None if keys.iter().any(|key| key.state == KeyState::Active && key.published == Some(false)) => {
+            println!("{mail} gets a signature that receivers cannot verify.");
+        }
         None => println!("{mail} is signed."),
     }
     for key in keys {

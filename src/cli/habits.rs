@@ -38,9 +38,10 @@ const COUNTERPARTS: &[(&[&str], &str)] = &[
     ),
     (&["postcat"], "no command shows a queued message's text; `holdfast queue show ID` shows its envelope"),
     (
-        &["sendmail", "newaliases"],
+        &["sendmail"],
         "Holdfast takes mail only by SMTP; for local programs, install msmtp-mta and point it here",
     ),
+    (&["newaliases", "postalias"], "Holdfast has no aliases; keep them on the server that has the mailboxes"),
 ];
 
 /// Returns the answer to `arguments`, which follow the program's name, if they are such a mistake.
@@ -53,8 +54,29 @@ pub(super) fn answer(arguments: &[String]) -> Option<String> {
                 .into(),
         );
     }
+    let words = Vec::from_iter(arguments.iter().map(String::as_str));
+    if let Some(answer) = answer_to_misplaced_word(&words) {
+        return Some(answer);
+    }
     let (_, ours) = COUNTERPARTS.iter().find(|(names, _)| names.contains(&command.as_str()))?;
     Some(format!("there is no command `{command}`; {ours}"))
+}
+
+/// Answers a value without its option, or a subcommand for which the parser would suggest a wrong one.
+fn answer_to_misplaced_word(words: &[&str]) -> Option<String> {
+    let is_value = |word: &str| !word.starts_with('-');
+    match *words {
+        ["queue", "requeue", ..] => {
+            Some("there is no command `queue requeue`; use `holdfast queue retry`".into())
+        }
+        ["route", "set" | "add", domain, host, ..] if is_value(domain) && is_value(host) => {
+            Some(format!("name the host by an option: `holdfast route set {domain} --to HOST:PORT`"))
+        }
+        ["dkim", command @ ("new" | "show" | "import"), domain, ..] if is_value(domain) => {
+            Some(format!("name the domain by an option: `holdfast dkim {command} --domain {domain}`"))
+        }
+        _ => None,
+    }
 }
 
 fn visible_files() -> BTreeSet<String> {
@@ -82,4 +104,15 @@ fn a_star_is_known_by_all_the_files_that_it_became() {
     assert!(!is_star("set a.example --to b.example", "a.example cluster"));
     assert!(!is_star("list --config node.toml", "node.toml"));
     assert!(!is_star("set * --mx", ""));
+}
+
+#[test]
+fn a_value_without_its_option_is_answered_with_the_option() {
+    let answer = |line: &str| answer_to_misplaced_word(&Vec::from_iter(line.split_whitespace()));
+    assert!(answer("route add a.example smtp:[192.0.2.1]:25").unwrap().contains("set a.example --to"));
+    assert!(answer("dkim new a.example").unwrap().contains("new --domain a.example"));
+    assert!(answer("queue requeue ALL").unwrap().contains("queue retry"));
+    for valid in ["route set a.example --mx", "route set --to b.example a.example", "dkim revoke mail"] {
+        assert_eq!(answer(valid), None);
+    }
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
+use holdfast_base::config::secret_file;
 use holdfast_control::admin::answers::mailboxes::{List, ListItem};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::customer::{HolderChange, ShowHolder};
@@ -199,6 +200,7 @@ fn apply(
 fn read_names(file: &Path, domain: &str, options: &ImportOptions) -> anyhow::Result<BTreeSet<String>> {
     let (name, source): (String, Box<dyn Read>) = match file.display().to_string() {
         name if name == "-" => ("standard input".into(), Box::new(std::io::stdin())),
+        name if secret_file::has_table_type(file) => bail!("{name}: {}", secret_file::TABLE_TYPE_REMEDY),
         name => (name.clone(), Box::new(std::fs::File::open(file).context(name)?)),
     };
     let mut bytes = Vec::new();

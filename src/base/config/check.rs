@@ -224,8 +224,14 @@ fn check_limits(
     if queue.lifetime.ms() > LIFETIME_MAX_MS {
         return invalid("queue.lifetime", "must be at most 3650d");
     }
-    if smtp.max_sessions == 0 || smtp.max_sessions_per_client == 0 {
-        return invalid("smtp.max_sessions", "must not be zero, nor max_sessions_per_client");
+    if smtp.max_sessions == 0 {
+        return invalid("smtp.max_sessions", "must not be zero, which is not \"no limit\" here");
+    }
+    if smtp.max_sessions_per_client == 0 {
+        return invalid(
+            "smtp.max_sessions_per_client",
+            "must not be zero; for no limit, use max_sessions' value",
+        );
     }
     if delivery.max_connections_per_destination == 0 || delivery.max_connections == 0 {
         return invalid("delivery.max_connections", "must not be zero");
@@ -314,10 +320,17 @@ fn check_storage(storage: &StorageSection) -> Result<(), InvalidSetting> {
 fn check_networks(key: &'static str, list: &[String]) -> Result<(), InvalidSetting> {
     for text in list {
         if Network::parse(text).is_none() {
-            return Err((
-                key,
-                format!("`{text}` is not a network such as 10.0.0.0/8, or has bits beyond its mask"),
-            ));
+            let mistake = match text {
+                _ if text.contains("::ffff:") => {
+                    "is an IPv4 network in IPv6 form; list only the IPv4 network"
+                }
+                _ if text.starts_with('[') => "has brackets; write it like ::1/128",
+                _ if text.starts_with('!') => {
+                    "is an exclusion, which a list cannot have; list the other networks"
+                }
+                _ => "is not a network such as 10.0.0.0/8, or has bits beyond its mask",
+            };
+            return Err((key, format!("`{text}` {mistake}")));
         }
     }
     Ok(())

@@ -25,6 +25,9 @@ impl ConfigError {
         ConfigError(match remedy(text, number) {
             Some(Remedy::Misplaced(remedy)) => format!("{file}:{number}: {remedy}\n  the line: {written}"),
             Some(Remedy::Example(valid)) if valid != written => {
+                // For Postfix's `yes`, the parser would ask for quotes.
+                let is_switch = valid.ends_with("= true") || valid.ends_with("= false");
+                let what = if is_switch && what.contains("quoted") { "write true or false" } else { what };
                 format!("{file}:{number}: {what}\n  the line: {written}\n  example:  {valid}")
             }
             _ => format!("{file}:{number}: {what}\n  the line: {written}"),
@@ -190,6 +193,12 @@ mod tests {
             (within("relay_networks = \"10.0.0.0/8\""), "\"10.0.0.0/8\"", "relay_networks = [\"10.20"),
             (within("relay_networks = [\"[::1]/128\"]"), "[::1]", "\"2001:db8::/64\""),
             (within("max_message_bytes = 52428800"), "52428800", "max_message_bytes = \"50MiB\""),
+            (within("relay_networks = [\"[::1]/128\"]"), "[::1]", "has brackets"),
+            (within("relay_networks = [\"[::ffff:127.0.0.0]/104\"]"), "ffff", "only the IPv4 network"),
+            (within("relay_networks = [\"!10.0.0.1\"]"), "!10", "is an exclusion"),
+            (within("max_sessions_per_client = 0"), "per_client = 0", "for no limit"),
+            (within("soft_bounce = yes"), "soft_bounce", "--wait-if-refused"),
+            (within("submission = yes"), "= yes", "write true or false"),
             (within("reverse_dns = no"), "= no", "reverse_dns = true"),
             (within("mynetworks = 127.0.0.0/8 [::1]/128"), "mynetworks =", "set relay_networks"),
             (within("smtpd_helo_required = yes"), "= yes", "Coming from Postfix"),

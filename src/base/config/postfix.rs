@@ -34,7 +34,11 @@ pub(super) const COUNTERPARTS: &[(&[&str], &str)] = &[
         "in [delivery], set credentials = \"credentials\", a file of lines HOST:PORT NAME:PASSWORD",
     ),
     (&["relayhost", "smtp_fallback_relay"], "run `holdfast route set '*' --to HOST:PORT`"),
-    (&["relay_domains", "transport_maps"], "run `holdfast route set DOMAIN --to HOST` for each domain"),
+    (
+        &["relay_domains", "transport_maps"],
+        "run `holdfast route set DOMAIN --to HOST` for each domain to which anybody may send",
+    ),
+    (&["soft_bounce"], "run `holdfast route set DOMAIN --wait-if-refused true`"),
     (&["relay_recipient_maps"], "run `holdfast mailbox load DOMAIN FILE`"),
     (&["recipient_delimiter"], "run `holdfast route set DOMAIN --subaddress-delimiter +`"),
     (&["default_destination_rate_delay"], "run `holdfast route set DOMAIN --max-rate 10/s`"),

@@ -14,12 +14,23 @@ use super::node_file::Config;
 /// Bytes of a digest that leave the node: enough to notice a change, too few to confirm a guessed password.
 const DIGEST_BYTES: usize = 2;
 
+/// The answer to a path for which [`has_table_type`] is true.
+pub const TABLE_TYPE_REMEDY: &str = "name the table's source file alone, without its type such as hash:";
+
+/// True if there is no such file, and its path is written as a Postfix table's: `hash:/etc/postfix/users`.
+pub fn has_table_type(file: &Path) -> bool {
+    file.to_string_lossy().contains(":/") && !file.exists()
+}
+
 /// Reads the file that a setting names.
 ///
 /// # Errors
 /// If it cannot be read, or everybody may read it.
 pub fn read(setting: &str, file: &Path) -> anyhow::Result<String> {
     let at = || format!("{setting} = {}", file.display());
+    if has_table_type(file) {
+        bail!("{}: {TABLE_TYPE_REMEDY}", at());
+    }
     let mode = std::fs::metadata(file).with_context(at)?.permissions().mode();
     if mode & 0o007 != 0 {
         bail!(

@@ -99,8 +99,8 @@ impl KeyReport {
 }
 
 fn signing_of(config: &DeliveryConfig) -> Result<&Signing, OperationError> {
-    let remedy = "set `domain` and `key_file` in [authentication] on every node, and reload. To sign your \
-                  applications' mail instead, add --domain NAME";
+    let remedy = "for the key of your applications' mail, add --domain NAME. For Holdfast's own, set \
+                  `domain` and `key_file` in [authentication] on every node, and reload";
     let signing = Some(&config.signing).filter(|signing| signing.signs_own_mail());
     signing.ok_or_else(|| OperationError::Refused(format!("this node does not sign its own mail: {remedy}")))
 }

@@ -513,7 +513,8 @@ pub fn route_name(typed: &str) -> Result<String, OperationError> {
         None if text == "*" => Some(text.into()),
         None => ascii_name(text.strip_prefix('@').unwrap_or(text)),
     };
-    name.ok_or_else(|| OperationError::Invalid(format!("`{typed}` is no domain, `.domain` or `*`")))
+    let remedy = if text.contains('@') { "; a route is for all addresses of a domain" } else { "" };
+    name.ok_or_else(|| OperationError::Invalid(format!("`{typed}` is no domain, `.domain` or `*`{remedy}")))
 }
 
 fn changed_meanwhile(domain: &str) -> OperationError {

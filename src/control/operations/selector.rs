@@ -172,7 +172,12 @@ fn parse_client(text: &str) -> Result<String, String> {
 /// Parses a queue id, also with the colon that follows it in the mail log.
 fn parse_id(text: &str) -> Result<String, String> {
     let id = MessageId::parse(address::trim(text).trim_end_matches(':')).map(|id| id.to_string());
-    id.ok_or_else(|| format!("{text}: no such message; an id has 16 letters and digits, as in `queue list`"))
+    let remedy = if text.contains('.') {
+        "to choose by domain, write --to-domain before it"
+    } else {
+        "an id has 16 letters and digits, as in `queue list`"
+    };
+    id.ok_or_else(|| format!("{text}: no such message; {remedy}"))
 }
 
 fn parse_recipient(text: &str) -> Result<String, String> {

@@ -19,7 +19,7 @@ use holdfast_tenancy::dkim_keys::KeyState;
 
 use super::finding::Findings;
 use super::names::source_addresses;
-use super::own_mail::{judge_keys, term_of};
+use super::own_mail::{judge_records, term_of};
 
 /// Asks this node for the domains' keys, if it is among the `running` ones.
 pub(super) async fn keys(
@@ -55,7 +55,16 @@ pub(super) async fn check(
     let Ok(records) = SenderRecords::new(&config.dns) else { return };
     for keys in domains {
         let domain = &keys.domain;
-        judge_keys(&format!("mail from {domain}"), &keys, findings);
+        match &keys.why_unsigned {
+            // The node defers what it should sign and cannot.
+            Some(why) if keys.keys.iter().any(|key| key.state == KeyState::Active) => {
+                findings
+                    .fail(format!("mail from {domain} is deferred, because this node cannot sign it: {why}"));
+            }
+            Some(why) => findings.warn(format!("mail from {domain} leaves unsigned: {why}")),
+            None => {}
+        }
+        judge_records(&keys, findings);
         if keys.keys.iter().any(|key| matches!(key.state, KeyState::Active | KeyState::Pending)) {
             check_spf(config, &records, domain, source_addresses(config, egress), findings).await;
             check_dmarc(&records, domain, findings).await;

@@ -34,7 +34,12 @@ pub(super) async fn check(
         _ => None,
     };
     match keys {
-        Some(Ok(keys)) => judge_keys("our own mail", &keys.typed, findings),
+        Some(Ok(keys)) => {
+            if let Some(why) = &keys.typed.why_unsigned {
+                findings.warn(format!("our own mail leaves unsigned: {why}"));
+            }
+            judge_records(&keys.typed, findings);
+        }
         Some(Err(why)) => findings.warn(format!("the DKIM key was not checked: {why:#}")),
         None => findings.warn("the DKIM key is checked once this node runs"),
     }
@@ -116,15 +121,8 @@ pub(super) fn term_of(client: &IpAddr) -> String {
     format!("{}:{client}", if client.is_ipv4() { "ip4" } else { "ip6" })
 }
 
-/// Checks the keys that sign `mail`, and their records.
-pub(super) fn judge_keys(
-    mail: &str,
-    ServiceKeys { keys, why_unsigned, .. }: &ServiceKeys,
-    findings: &mut Findings,
-) {
-    if let Some(why) = why_unsigned {
-        findings.warn(format!("{mail} leaves unsigned: {why}"));
-    }
+/// Checks the DNS records of the keys.
+pub(super) fn judge_records(ServiceKeys { keys, .. }: &ServiceKeys, findings: &mut Findings) {
     for key in keys {
         let name = &key.name;
         match (key.state, key.published) {

@@ -57,6 +57,13 @@ pub(super) async fn check(
             None => {}
         }
     }
+    for source in &config.delivery.bind {
+        if TcpListener::bind((*source, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
+            findings.fail(format!(
+                "[delivery] bind: no mail can leave from {source}, which is no address of this machine; give each node its own"
+            ));
+        }
+    }
     findings.else_ok(if is_serving { "the node is running on its ports" } else { "all ports are free" });
     own_listeners
 }

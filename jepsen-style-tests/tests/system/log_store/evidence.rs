@@ -78,7 +78,7 @@ fn a_cleartext_hop_a_late_erasure_and_an_outage_show_with_and_without_a_store() 
         assert!(answer(&evidence, "Availability").starts_with("not_met"));
         assert!(["acme", "Acme", &id, &acme.id].iter().all(|it| !other["sections"].to_string().contains(it)));
     };
-    check("journals");
+    check("trace data");
     store.start();
     store.wait_working(&panel.nodes);
     check("vault");
