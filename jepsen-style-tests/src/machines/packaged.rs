@@ -52,7 +52,8 @@ impl Packaged {
                   mkdir -p layers/$dir layers/$dir.work
                   mount -t overlay overlay -o lowerdir=/$dir,upperdir=layers/$dir,workdir=layers/$dir.work /$dir
                 done
-                rm -f /etc/resolv.conf
+                # Only in the overlays: what this machine has of Holdfast must not show through.
+                rm -rf /etc/resolv.conf /etc/holdfast /var/lib/holdfast /var/log/holdfast
                 echo 'nameserver {resolver}' >/etc/resolv.conf
                 dpkg --force-unsafe-io --no-triggers --install \"$package\"
                 install -d -o holdfast /run/holdfast

@@ -45,7 +45,7 @@ fn unknown_mailboxes_are_refused_at_once() {
     };
     assert_eq!(rcpt(&nodes, 1, "eve@test.example"), Some(250), "there is no list yet");
     let early = nodes.ask(&["mailbox", "add", "eve@test.example"]);
-    assert!(!early.status.success() && said(&early).contains("has no list"), "{}", said(&early));
+    assert!(!early.status.success() && said(&early).contains("has no recipient list"), "{}", said(&early));
 
     write(MAILBOXES);
     wait_for("all nodes to know what lists are", Duration::from_secs(20), || {

@@ -174,7 +174,12 @@ fn the_commands_of_operate_work_as_written() {
 
 #[test]
 fn the_settings_of_the_manual_load() {
-    let relay = InitialFile::new(&[]);
+    let mut relay = InitialFile::new(&[]);
+    // The pages build on the names of install.md.
+    merge(
+        &mut relay.settings,
+        "[smtp]\nhostname = 'mx1.example.org'\npostmaster = 'ops@example.org'".parse().unwrap(),
+    );
     let service = InitialFile::new(&["--domain", "relay.example.org"]);
     assert!(relay.load_with("[smtp]\nmynetworks = []").is_err());
 

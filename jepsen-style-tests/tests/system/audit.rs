@@ -35,6 +35,7 @@ read  | "config_export" |
 read  | "peer_view" |
 read  | "route_survey" |
 read  | "dkim_show" |
+read  | "domain_key","action":"show","domain":null |
 read  | "quarantine","work":"list","selection":{"ids":[]} |
 queue | "quarantine","work":{"act":"discard"},"selection":{"ids":[],"to":"r@a.example"} | quarantine discard --to *@a.example
 read  | "sending","action":"list" |
@@ -96,6 +97,9 @@ admin | "cluster_remove","id":9,"force":true | cluster remove 9 --force
 admin | "cluster_transfer","to":9 | cluster transfer --to 9
 admin | "panel_invite","address":"oncall@a.example","superuser":true,"us_person":true | panel invite oncall@a.example --superuser --us-person
 admin | "dkim_new" | dkim new
+admin | "domain_key","action":"new","domain":"a.example" | dkim new --domain a.example
+admin | "domain_key","action":"import","domain":"a.example","selector":"s1","key":"" | dkim import --selector s1 --domain a.example
+admin | "domain_key","action":"revoke","domain":"a.example","selector":"s1" | dkim revoke s1 --domain a.example
 admin | "model","action":"prepare" |
 admin | "model","action":"read","with":[DIGEST,0] | filter learn: read model 070707070707
 admin | "model","action":"store","with":[DIGEST,0,""] |
@@ -305,7 +309,9 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
         // `doctor` asks for views with the node's own certificate.
         assert_eq!(
             ask("node", request).contains("not an operator's"),
-            !["peer_view", "route_survey", "dkim_show", "links"].iter().any(|view| line.contains(view)),
+            !["peer_view", "route_survey", "dkim_show", "domain_key\",\"action\":\"show", "links"]
+                .iter()
+                .any(|view| line.contains(view)),
             "{line}"
         );
     }

@@ -131,12 +131,18 @@ fn kept_submitted_mail_reports_its_delay_and_its_domain_keeps_its_key() {
     let (mut nodes, aside) = kept::unpack("tag-1008", dns.address());
     secret(&nodes.dir().join("wrap.key"), &fs::read_to_string(aside.path().join("wrap.key")).unwrap());
     for id in 1..=3 {
-        let text = fs::read_to_string(nodes.config(id)).unwrap() + WRAPPING_KEY;
-        fs::write(nodes.config(id), text.replace("[queue]\n", "[queue]\ndelay_notice = \"1s\"\n")).unwrap();
+        fs::write(nodes.config(id), fs::read_to_string(nodes.config(id)).unwrap() + WRAPPING_KEY).unwrap();
         nodes.start(id);
     }
     nodes.wait_healthy();
+    // The route comes first, because the one notice would be lost without it.
     nodes.route("example.org", server.address());
+    nodes.kill_all();
+    for id in 1..=3 {
+        let text = fs::read_to_string(nodes.config(id)).unwrap();
+        fs::write(nodes.config(id), text.replace("[queue]\n", "[queue]\ndelay_notice = \"1s\"\n")).unwrap();
+        nodes.start(id);
+    }
     wait_for("the notice", TIMEOUT, || server.count() > 0);
     assert!(String::from_utf8_lossy(&server.taken()[0].octets).contains("Action: delayed"));
     assert!(run(&nodes, "dkim show").contains("Mail from example.org is signed"));

@@ -59,7 +59,7 @@ fn a_customer_sets_the_subaddress_delimiter_by_api_and_in_the_panel() {
     let path = &tenant.domain_path;
     let hyphen = json!({ "subaddress_delimiter": "-" });
     let settings = format!("{path}/settings");
-    api.patch(path, hyphen.clone()).assert_status(409).assert_text("relay first");
+    api.patch(path, hyphen.clone()).assert_status(409).assert_text("destination server first");
     assert!(!admin.open(&settings).form("Save").has("subaddress_delimiter"));
 
     panel.nodes.route("d.example", panel.server.address());

@@ -85,7 +85,7 @@ fn the_way_of_a_test_mail_outlives_the_node_that_sent_it() {
     assert!(
         panel.nodes.insist(&["mailbox", "load", "acme.example", list.to_str().unwrap()]).status.success()
     );
-    post("sales").assert_status(422).assert_text("not in your list");
+    post("sales").assert_status(422).assert_text("not in your recipient list");
     (0..20).map(|_| post("it")).find(|answer| answer.status != 201).unwrap().assert_status(429);
     assert_eq!(api.get(&mails).json()["items"].as_array().unwrap().len(), 5);
     api.get(&first).assert_status(404);
