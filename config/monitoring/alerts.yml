@@ -120,11 +120,37 @@ groups:
         annotations:
           summary: "The server of {{ $labels.domain }} rejects one message after another."
           description: >-
-            The domain's server has rejected five recipients in a row, or every recipient so far, and that mail has
-            bounced. The mail log and the domain's page in the panel show the reply. If legitimate mail is affected,
-            hold it with `holdfast route pause` until the server is fixed. If the recipients do not exist, the domain
-            needs a recipient list. The next successful delivery clears the alert.
+            The domain's server has rejected five recipients in a row, or every recipient so far. That mail has
+            bounced, unless the route has `--keep-rejected`. The mail log and the domain's page in the panel show the
+            reply. If legitimate mail is affected, set that option, and run `holdfast queue retry --state rejected`
+            once the server is fixed. If the recipients do not exist, the domain needs a recipient list. The next
+            successful delivery clears the alert.
           runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastserverrejects
+
+      - alert: HoldfastRejectedMailKept
+        expr: max by (cluster) (holdfast_rejected_operator_recipients) > 0
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }} keeps rejected mail that nothing retries."
+          description: >-
+            The server of a route with `--keep-rejected` has rejected mail, which bounces at the end of its lifetime.
+            `holdfast queue list --state rejected` shows the replies. Fix the server and run `holdfast queue retry
+            --state rejected`, or return the mail with `holdfast queue bounce --state rejected`.
+          runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastrejectedmailkept
+
+      - alert: HoldfastRejectedMailFull
+        expr: sum by (cluster) (increase(holdfast_rejected_full_total[1h])) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }} bounces rejected mail that it should keep."
+          description: >-
+            A server has rejected so much mail that no room is left to keep more. `holdfast queue shape` and
+            `holdfast queue list --state rejected` show the domain and the replies. If the server is broken, pause its
+            route until it is fixed. If it rejects spam, make room with `holdfast queue remove --state rejected
+            --to-domain DOMAIN`, and have the server accept that mail and file it as junk.
+          runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastrejectedmailfull
 
       - alert: HoldfastMailOld
         expr: max by (cluster) (holdfast_queue_oldest_age_seconds / holdfast_queue_lifetime_seconds) > 0.5
@@ -486,6 +512,19 @@ groups:
             full disk on that machine, and a certificate for the backup that expired or was replaced by
             `holdfast pki rotate-ca`.
           runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastbackupold
+
+      - alert: HoldfastRestoreUnfinished
+        expr: max by (cluster) (holdfast_restore_unfinished) == 1
+        for: 1d
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }} was restored a day ago, and still defers unknown recipients."
+          description: >-
+            After a restore, mail for unknown recipients and domains gets 451, because they may be newer than the
+            backup. Senders give up after about five days, and a mistyped address is reported only then. No
+            quarantined mail expires either. Repeat the changes that `holdfast logs changes` lists, and then run
+            `holdfast restore --finish`.
+          runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastrestoreunfinished
 
   # These stay quiet outside a fleet.
   - name: holdfast-fleet

@@ -57,6 +57,7 @@ def example_body(operation, domain):
         "sso": SETUP["sso"],
         "retention": {"days": 3000},
         "pause": {"hours": 4},
+        "login-links": {"address": "slow@ward.example"},
         "sending": {"require_tls": True},
         "sending-limits": {"customer_per_day": 30000},
         "credentials": {"name": "Scanner"},
@@ -65,6 +66,11 @@ def example_body(operation, domain):
         "{person}": {"role": role},
         "planned": {"address": "192.0.2.9", "from": str(datetime.date.today() + datetime.timedelta(60))},
     }.get(operation.path.rsplit("/", 1)[1], {})
+
+
+def needs_outage(operation):
+    """True if only a customer's own key can call it, or only for waiting or rejected mail."""
+    return "/queue/{message}" in operation.path or operation.path.endswith(("/login-links", "{item}/return"))
 
 
 def order(operation):
@@ -103,6 +109,8 @@ class Customer:
         ids = {**self.ids, "item": self.ids.get(operation.path.rsplit("/", 1)[1], self.ids["item"])}
         if operation.path.endswith("{directory}/certificate"):
             ids.update(SETUP["microsoft"])
+        if needs_outage(operation):
+            ids.update(SETUP["outage"]["ids"])
         if operation.path.endswith("/confirmation"):
             ids["person"] = ids["resellers_owner" if "{reseller}" in operation.path else "administrator"]
         return {p.name: ids.get(p.name) or member(p.name) for p in operation.path_parameters}
@@ -111,6 +119,8 @@ class Customer:
         parts = {"path_parameters": self.path_parameters(operation), "headers": {"If-Match": "*"}}
         # Only a reseller makes its keys.
         key = self.ids["resellers_key"] if operation.path.endswith("{reseller}/keys") else SETUP["key"]
+        if needs_outage(operation):
+            key = SETUP["outage"]["key"]
         if any(parameter.name == "force" for parameter in operation.query):
             parts["query"] = {"force": "true"}
         if list(operation.body):

@@ -160,6 +160,7 @@ def read_everything(staff):
     staff.ids["reseller"] = staff("create_reseller", {"name": "Example IT", "administrator": "owner@people.example"})["id"]
     sender = Program(staff.client, staff.key, **SETUP["sender"])
     sender.ids["message"] = sender.ids["item"].split("-")[0]
+    reader = Program(staff.client, SETUP["outage"]["key"], **SETUP["outage"]["ids"])
     for name, operation in OPERATIONS.items():
         staff.client.function(name)
         # Only a reseller makes its keys.
@@ -169,6 +170,8 @@ def read_everything(staff):
                 listing = f"list_{member[1] or ''}{plural}".replace("staff_people", "staff")
                 staff.ids[kind] = staff(listing)["items"][0]["id"]
             call = sender if re.search("credential|suspension|quarantine|message", name) else staff
+            if re.search("waiting_message|attachment", name):
+                call = reader
             assert call(name), name
 
 

@@ -15,7 +15,7 @@ with Keyboard() as person:
     assert person.find_element("css selector", "header .bar").size["height"] < 70, "the menu takes one line"
     person.press("Settings")
     person.press("Notifications")
-    person.see("Nobody is notified of an outage yet", axe=True)
+    person.see("Without a contact we write to your administrators", axe=True)
     person.fill("Addresses", ONCALL)
     person.fill("Minutes", "1")
     person.press("Save")

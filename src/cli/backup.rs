@@ -11,12 +11,15 @@ use holdfast_base::clock;
 use holdfast_base::config::Config;
 use holdfast_base::tls::operator::Operator;
 use holdfast_base::tls::x509::X509;
-use holdfast_control::admin::backup::short_id;
+use holdfast_control::admin::backup::{BackupRequest, short_id};
+use holdfast_control::admin::calls;
 use holdfast_control::operations::audit::time_text;
 use holdfast_control::operations::backup::{BackupOrigin, NotedMember, RestoreTarget};
+use holdfast_core::queue::feature_level;
 use holdfast_core::text::{counted, short_duration, thousands};
 use holdfast_node::at_rest_keys::named_keyring;
 use holdfast_storage::encryption::{KeyId, Keyring};
+use holdfast_tenancy::Timestamp;
 use holdfast_tools::backup::contents::Contents;
 use holdfast_tools::backup::{restore, take};
 use serde_json::json;
@@ -40,14 +43,16 @@ pub(super) enum BackupCommand {
     /// Load a backup into a new cluster.
     ///
     /// The cluster must have no routes yet, and in a hosted service no customers. Run it again to
-    /// continue after an interruption.
+    /// continue after an interruption. Unknown recipients and domains then get 451, until you have
+    /// repeated the changes since the backup and run `holdfast restore --finish`.
     Restore(RestoreOptions),
 }
 
 #[derive(Args)]
 pub(super) struct BackupFile {
     /// The backup
-    file: PathBuf,
+    #[arg(required = true)]
+    file: Option<PathBuf>,
     /// The keys of an encrypted backup, in the format of `[storage] key_file`. The first encrypts
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
     key_file: Option<PathBuf>,
@@ -56,7 +61,11 @@ pub(super) struct BackupFile {
 }
 
 #[derive(Args)]
+#[command(mut_arg("file", |file| file.required(false).required_unless_present("finish")))]
 pub(super) struct RestoreOptions {
+    /// Say that the changes since the backup are repeated, so that unknown recipients get 550 again
+    #[arg(long, conflicts_with_all = ["file", "dry_run", "verify", "from_cluster"])]
+    finish: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
@@ -74,6 +83,10 @@ pub(super) struct RestoreOptions {
 }
 
 impl BackupFile {
+    fn path(&self) -> &Path {
+        self.file.as_deref().expect("the parser demands it")
+    }
+
     fn keys(&self) -> anyhow::Result<Keyring> {
         named_keyring("--key-file", self.key_file.as_deref().unwrap_or(Path::new("")))
     }
@@ -85,7 +98,7 @@ impl BackupFile {
         }
         let Contents { header, id, bytes, counts, audit_head, .. } = contents;
         let summary = json!({
-            "outcome": outcome, "file": self.file.to_string_lossy(), "id": short_id(id), "bytes": bytes,
+            "outcome": outcome, "file": self.path().to_string_lossy(), "id": short_id(id), "bytes": bytes,
             "key": header.key.map(|id| KeyId(id).to_string()), "origin": header.origin, "counts": counts,
             "audit_head": audit_head.as_ref().map(ToString::to_string),
         });
@@ -127,6 +140,7 @@ impl BackupFile {
 pub(super) fn run(command: &BackupCommand) -> anyhow::Result<()> {
     match command {
         BackupCommand::Backup { allow_stale, source } => back_up(source, *allow_stale),
+        BackupCommand::Restore(options) if options.finish => finish_restore(&options.source.access),
         BackupCommand::Restore(options) => run_restore(options),
     }
 }
@@ -134,7 +148,7 @@ pub(super) fn run(command: &BackupCommand) -> anyhow::Result<()> {
 fn back_up(source: &BackupFile, allows_stale: bool) -> anyhow::Result<()> {
     let keys = source.keys()?;
     let client = client(&source.access)?;
-    let contents = block_on(Box::pin(take::take(&client, &source.file, &keys, allows_stale)))?;
+    let contents = block_on(Box::pin(take::take(&client, source.path(), &keys, allows_stale)))?;
     if !contents.header.origin.is_stale
         && let Err(error) = block_on(Box::pin(take::confirm(&client, &contents)))
     {
@@ -145,7 +159,7 @@ fn back_up(source: &BackupFile, allows_stale: bool) -> anyhow::Result<()> {
         None => "not encrypted; it holds secrets".into(),
     };
     source.describe(&contents);
-    let name = source.file.display();
+    let name = source.path().display();
     let bytes = thousands(contents.bytes);
     source.conclude(&contents, "written", &format!("wrote {name}: {bytes} bytes, {protection}"));
     Ok(())
@@ -154,8 +168,8 @@ fn back_up(source: &BackupFile, allows_stale: bool) -> anyhow::Result<()> {
 fn run_restore(options: &RestoreOptions) -> anyhow::Result<()> {
     let source = &options.source;
     let keys = source.keys()?;
-    let name = source.file.display();
-    let mut file = File::open(&source.file).with_context(|| format!("reading {name}"))?;
+    let name = source.path().display();
+    let mut file = File::open(source.path()).with_context(|| format!("reading {name}"))?;
     ensure!(
         file.metadata()?.is_file(),
         "{name} is no regular file; a backup is read twice, so copy it to one"
@@ -190,10 +204,28 @@ fn run_restore(options: &RestoreOptions) -> anyhow::Result<()> {
     file.rewind()?;
     block_on(Box::pin(restore::load(&client, BufReader::new(&file), &keys, &contents, &target)))?;
     let taken = time_text(contents.header.origin.taken_unix_ms);
-    let text = format!(
+    let mut text = format!(
         "restored into cluster {cluster}. Repeat all changes since {taken}, revocations first. A backup has no learned model: if you had one, run `holdfast filter learn` again"
     );
+    if target.feature_level >= feature_level::OPEN_RESTORES {
+        let since = Timestamp(contents.header.origin.taken_unix_ms / 1000).rfc3339();
+        text += &format!(
+            "\nUntil you are done, unknown recipients and domains get 451.\n  \
+             to list the changes from a log archive:  holdfast logs changes --since {since}\n  \
+             when you have repeated them:             holdfast restore --finish"
+        );
+    }
     source.conclude(&contents, "restored", &text);
+    Ok(())
+}
+
+fn finish_restore(access: &Access) -> anyhow::Result<()> {
+    let was_open = access.call::<bool>(calls::backup(BackupRequest::Complete))?.typed;
+    match (access.json, was_open) {
+        (true, _) => println!("{}", json!({ "outcome": "finished", "changed": was_open })),
+        (false, true) => println!("the restore is finished: unknown recipients and domains get 550 again"),
+        (false, false) => println!("no restore is waiting to be finished; nothing was changed"),
+    }
     Ok(())
 }
 
@@ -221,7 +253,7 @@ fn print_changed_peers(access: &Access, origin: &BackupOrigin) {
 /// Refuses the backup of another cluster, and warns of what else the operator may not expect.
 fn compare(options: &RestoreOptions, contents: &Contents, target: &RestoreTarget) -> anyhow::Result<()> {
     let origin = &contents.header.origin;
-    let name = options.source.file.display();
+    let name = options.source.path().display();
     let theirs = origin.cluster.escape_debug();
     let expected = options.from_cluster.as_ref().unwrap_or(&target.cluster);
     ensure!(

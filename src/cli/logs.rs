@@ -1,5 +1,6 @@
 //! Commands for log stores and customers' retention.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
@@ -8,9 +9,10 @@ use holdfast_control::admin::logs::LogsRequest;
 use holdfast_control::customers::evidence::statements::Statements;
 use holdfast_control::customers::logs::retention::{LogRetention, RetentionUpdate};
 use holdfast_control::customers::logs::stores::RetentionStep;
-use holdfast_control::operations::log_stores::protocol::{Task, Verification};
+use holdfast_control::operations::log_stores::protocol::{Changes, Task, Verification};
 use holdfast_control::operations::log_stores::roster::{StoreStatus, Stores};
 use holdfast_core::text::counted;
+use holdfast_events::trace::statement::Time;
 use holdfast_events::trace::wording::listed;
 use holdfast_tenancy::retention::in_words;
 use holdfast_tools::logstore;
@@ -36,6 +38,14 @@ pub(super) enum LogsCommand {
     },
     /// Read all archived files back, and name what is damaged or missing
     Verify {
+        #[command(flatten)]
+        access: FleetAccess,
+    },
+    /// List what operators and customers have changed, such as the changes that a restore has lost
+    Changes {
+        /// From this time on: an age such as 12h, a date (UTC) or an RFC 3339 time
+        #[arg(long, value_parser = super::trace::since)]
+        since: Time,
         #[command(flatten)]
         access: FleetAccess,
     },
@@ -97,6 +107,7 @@ pub(super) fn run(command: LogsCommand) -> anyhow::Result<()> {
         LogsCommand::Run { config } => logstore::run::run(&config),
         LogsCommand::Status { access } => status(&access),
         LogsCommand::Verify { access } => verify(&access),
+        LogsCommand::Changes { since, access } => changes(since, &access),
         LogsCommand::Retention(options) => retention(options),
         LogsCommand::Export(options) => logs_export::run(&options),
         LogsCommand::Destroy { customer, without_export, access } => {
@@ -163,6 +174,39 @@ fn verify(access: &Access) -> anyhow::Result<()> {
         "the archives of {} did not pass. Start a log archive that does not answer; restore a damaged file from a backup",
         listed(&failed)
     );
+    Ok(())
+}
+
+fn changes(since: Time, access: &Access) -> anyhow::Result<()> {
+    let gateway = Gateway::open(access)?;
+    let mut all = BTreeSet::new();
+    let mut gaps = Vec::new();
+    for store in gateway.stores()? {
+        match gateway.run::<Changes>(&store, Task::Changes(since)) {
+            Ok(Changes { items, horizon, is_cut }) => {
+                let last = items.last().filter(|_| is_cut);
+                gaps.extend(last.map(|it| format!("{store} has more; go on with --since {}", it.time)));
+                if since < horizon {
+                    eprintln!("holdfast: {store} can list nothing before {horizon}");
+                }
+                all.extend(items);
+            }
+            Err(why) => gaps.push(format!("{store}: {why:#}")),
+        }
+    }
+    for change in &all {
+        if access.json {
+            println!("{}", json!(change));
+            continue;
+        }
+        let place = change.domain.as_ref().or(change.customer.as_ref()).map_or("service", String::as_str);
+        let line = format!("{}  {place}  {}: {}", change.time, change.by, change.text);
+        println!("{}", line.replace(char::is_control, " "));
+    }
+    ensure!(gaps.is_empty(), "the list is incomplete: {}", gaps.join("; "));
+    if all.is_empty() && !access.json {
+        println!("no changes since {since}");
+    }
     Ok(())
 }
 

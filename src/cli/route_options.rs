@@ -20,10 +20,13 @@ impl<T: Args> Args for WithNamed<T> {
             let words = if words.is_empty() { words } else { format!(" [possible values: {words}]") };
             let default =
                 if setting.default().is_null() { "none".into() } else { text_of(&setting.default()) };
-            Arg::new(setting.name)
-                .long(setting.option())
-                .value_name("VALUE")
-                .allow_hyphen_values(true)
+            let option = Arg::new(setting.name).long(setting.option()).value_name("VALUE");
+            let option = if setting.default().is_boolean() {
+                option.num_args(0..=1).default_missing_value("true")
+            } else {
+                option.allow_hyphen_values(true)
+            };
+            option
                 .groups(T::group_id())
                 .value_parser(|typed: &str| setting.parse(typed))
                 .help(format!("{} A new route has {default}{words}", setting.help()))

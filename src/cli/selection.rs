@@ -58,8 +58,8 @@ pub(super) struct MessageSelection {
     #[arg(long, value_name = "SIZE")]
     smaller_than: Option<String>,
     /// Messages in this state: deferred (an attempt failed temporarily), held (on hold, paused, or
-    /// without a route or a fleet's lease), stranded (awaiting takeover), or active (all others, even if
-    /// their host is down)
+    /// without a route or a fleet's lease), rejected (kept by `--keep-rejected`), stranded (awaiting
+    /// takeover), or active (all others, even if their host is down)
     #[arg(long)]
     state: Option<String>,
     /// All messages

@@ -92,7 +92,7 @@ fn query(text: &str) -> Result<String, String> {
         .map(|query| if let Query::Id(id) = query { id.to_string() } else { text.trim().into() })
 }
 
-fn since(text: &str) -> Result<Time, &'static str> {
+pub(super) fn since(text: &str) -> Result<Time, &'static str> {
     if let Some(age) = Span::parse(text) {
         return Ok(Time(Time::from(clock::wall()).0.saturating_sub(age.ms())));
     }

@@ -79,6 +79,9 @@ pub struct Counters {
     bounced: IntCounter,
     expired: IntCounter,
     removed: IntCounter,
+    kept: IntCounter,
+    /// Rejected recipients that bounced for lack of room.
+    pub rejected_full: IntCounter,
     /// Changes of the leader that this node saw.
     pub leader_changes: IntCounter,
     pub accept_seconds: Histogram,
@@ -181,6 +184,11 @@ impl Default for Counters {
             bounced: counter("bounced_recipients_total", "Recipients that failed for good."),
             expired: counter("expired_recipients_total", "Recipients whose time was over."),
             removed: counter("removed_recipients_total", "Recipients that an operator removed."),
+            kept: counter("kept_recipients_total", "Rejections after which the mail was kept."),
+            rejected_full: counter(
+                "rejected_full_total",
+                "Rejected recipients that bounced for lack of room.",
+            ),
             // Note: Every node counts every change, so take the maximum.
             leader_changes: counter("leader_changes_total", "Changes of leader that this node has seen."),
             accept_seconds: histogram(
@@ -236,6 +244,7 @@ impl Counters {
             DeliveryStatus::Failed => &self.bounced,
             DeliveryStatus::Expired => &self.expired,
             DeliveryStatus::Removed => &self.removed,
+            DeliveryStatus::Kept => &self.kept,
             DeliveryStatus::Delayed => return,
         };
         counter.inc_by(recipients as u64);
@@ -270,7 +279,11 @@ impl Counters {
 
 /// Lists the labels of what the filter can do with mail of a class.
 fn actions_of(class: Class) -> &'static [&'static str] {
-    if class.is_adverse() { &["deliver", "quarantine", "refuse"] } else { &["deliver"] }
+    match class {
+        Class::Rejected => &[],
+        _ if class.is_adverse() => &["deliver", "quarantine", "refuse"],
+        _ => &["deliver"],
+    }
 }
 
 /// Returns the label at a listener for customers, where `x.7.1` is no greylisting or block list.

@@ -28,9 +28,9 @@ pub fn filtered<'a>(queue: &'a Queue, domain: &str) -> Option<(&'a str, &'a Doma
     Some((name, entry.route.as_ref().filter(|route| route.filter)?))
 }
 
-/// Returns the bytes that an owner's quarantine may have by its mailboxes.
-pub fn share_bytes(queue: &Queue, owner: &QuarantineOwner) -> u64 {
-    let mailboxes = queue.mailbox_lists().get(&owner.domain).map_or(0, |list| list.len());
+/// Returns the bytes that a domain's quarantine may have by its mailboxes.
+pub fn share_bytes(queue: &Queue, domain: &str) -> u64 {
+    let mailboxes = queue.mailbox_lists().get(domain).map_or(0, |list| list.len());
     SHARE_BYTES.0 + SHARE_BYTES.1 * mailboxes as u64
 }
 
@@ -52,7 +52,17 @@ impl Room {
     /// True if the owner may have `bytes` more: within its share, and half of what the others leave.
     pub fn takes(self, queue: &Queue, owner: &QuarantineOwner, bytes: u64) -> bool {
         let [own, all] = [Some(owner), None].map(|owner| queue.quarantine_usage(owner).bytes);
-        own + bytes <= share_bytes(queue, owner).min(self.bound_bytes(all).saturating_sub(all - own) / 2)
+        own + bytes <= share_bytes(queue, &owner.domain).min(self.left_by_others(own, all))
+    }
+
+    /// True if `domain` may keep `bytes` more of rejected mail, which has the same bounds once more.
+    pub fn takes_rejected(self, queue: &Queue, domain: &str, bytes: u64) -> bool {
+        let [own, all] = [Some(domain), None].map(|domain| queue.rejected_usage(domain).bytes);
+        own + bytes <= share_bytes(queue, domain).min(self.left_by_others(own, all))
+    }
+
+    fn left_by_others(self, own_bytes: u64, all_bytes: u64) -> u64 {
+        self.bound_bytes(all_bytes).saturating_sub(all_bytes - own_bytes) / 2
     }
 }
 

@@ -211,6 +211,51 @@ pub struct Reading {
     parts: usize,
     #[serde(skip)]
     text_bytes: usize,
+    /// The index of the attachment to decode, and then that attachment.
+    #[serde(skip)]
+    wanted: Option<(usize, Option<Attachment>)>,
+}
+
+/// A file in a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Attachment {
+    /// A name under which it can be saved. It has no path.
+    pub name: String,
+    /// Its content.
+    pub bytes: Vec<u8>,
+}
+
+impl Attachment {
+    /// Decodes the attachment of a whole message that has this index in [`Reading::attachments`].
+    pub fn of(message: &[u8], index: usize) -> Option<Attachment> {
+        let mut reading = Reading { wanted: Some((index, None)), ..Reading::default() };
+        reading.walk(message, 0);
+        reading.wanted?.1
+    }
+}
+
+/// Undoes a transfer encoding.
+fn decoded(body: &[u8], encoding: &str) -> Vec<u8> {
+    // As a file, the part keeps its bytes.
+    let fields = format!(
+        "Content-Type: application/octet-stream\r\nContent-Transfer-Encoding: {}\r\n\r\n",
+        one_line(encoding, LINE_CHARS_MAX)
+    );
+    let part = [fields.as_bytes(), body].concat();
+    let parsed = MessageParser::new().parse(&part);
+    parsed.as_ref().and_then(|it| it.parts.first()).map(|it| it.contents().to_vec()).unwrap_or_default()
+}
+
+/// Returns the name of a file, or makes one from its media subtype.
+fn file_name(name: Option<&str>, subtype: &str) -> String {
+    let ending = match subtype {
+        "rfc822" => "eml",
+        "calendar" => "ics",
+        "pdf" | "png" | "jpeg" | "gif" => subtype,
+        _ => "bin",
+    };
+    let last_part = name.and_then(|it| it.rsplit(['/', '\\']).next()).map(|it| one_line(it, LINE_CHARS_MAX));
+    last_part.filter(|it| !it.is_empty()).unwrap_or(format!("attachment.{ending}"))
 }
 
 impl Reading {
@@ -281,6 +326,12 @@ impl Reading {
                 self.decode(body, encoding, kind.and_then(|it| it.attribute("charset")), sub == "html")
             }
             _ => {
+                if let Some((_, found)) = self.wanted.as_mut().filter(|it| it.0 == self.attachments.len()) {
+                    // The line break before a boundary belongs to the boundary (RFC 2046 §5.1.1).
+                    let body = body.strip_suffix(b"\r\n").filter(|_| depth > 0).unwrap_or(body);
+                    let bytes = decoded(body, parsed.content_transfer_encoding().unwrap_or_default());
+                    *found = Some(Attachment { name: file_name(name, sub), bytes });
+                }
                 self.attachments.push(one_line(name.unwrap_or(&format!("({main}/{sub})")), LINE_CHARS_MAX));
                 String::new()
             }
@@ -291,14 +342,7 @@ impl Reading {
         let length = memmem::find(body, CUT).unwrap_or(body.len()).min(TEXT_BYTES_MAX - self.text_bytes);
         self.text_bytes += length;
         self.is_cut |= length < body.len();
-        // As a file, the part keeps its bytes.
-        let fields = format!(
-            "Content-Type: application/octet-stream\r\nContent-Transfer-Encoding: {}\r\n\r\n",
-            one_line(encoding, LINE_CHARS_MAX)
-        );
-        let part = [fields.as_bytes(), &body[..length]].concat();
-        let parsed = MessageParser::new().parse(&part);
-        let bytes = parsed.as_ref().and_then(|it| it.parts.first()).map_or(&[][..], |it| it.contents());
+        let bytes = &decoded(&body[..length], encoding);
         if !is_html {
             return charset::decode(bytes, [label, None]);
         }
@@ -397,6 +441,26 @@ mod tests {
         assert_eq!(
             (&*text, &*attachments.join(" "), is_cut),
             ("Come at 9\n", "x.png (text/calendar) run.js", false)
+        );
+    }
+
+    #[test]
+    fn each_listed_attachment_is_decoded_and_named_without_a_path() {
+        let message = "Content-Type: multipart/mixed; boundary=a\n\n--a\n\nText\n\
+            --a\nContent-Type: application/pdf; name=\"../x/Befund ä.pdf\"\nContent-Transfer-Encoding: base64\n\nJVBE\nRv8A\n\
+            --a\nContent-Type: text/csv; name=a.csv\n\n1,2\n3,4\n\
+            --a\nContent-Type: message/rfc822\n\nSubject: s\n\nbody\n--a--\n";
+        let message = message.replace('\n', "\r\n").into_bytes();
+        let file = |name: &str, bytes: &[u8]| Some(Attachment { name: name.into(), bytes: bytes.into() });
+        assert_eq!(Reading::of(&message).attachments.len(), 3);
+        assert_eq!(
+            [0, 1, 2, 3].map(|index| Attachment::of(&message, index)),
+            [
+                file("Befund ä.pdf", b"%PDF\xff\0"),
+                file("a.csv", b"1,2\r\n3,4"),
+                file("attachment.eml", b"Subject: s\r\n\r\nbody"),
+                None
+            ]
         );
     }
 

@@ -3,11 +3,14 @@
 //! | an item | leaves |
 //! | --- | --- |
 //! | has a decision | as that says, within a tenth of a second |
-//! | is older than its domain's days, in cluster time | discarded, a minute after the lists have dropped it |
+//! | is older than its days, in cluster time | discarded, a minute after the lists have dropped it |
 //! | belongs to a removed customer | discarded |
 //!
 //! Each step needs the message's custody. The last two also need current settings, so that no
 //! recovery that is under way loses to them.
+//!
+//! An item's days are those of its domain, now or at its acceptance, whichever are more. So no
+//! setting erases mail that is there. A rejected item has none: it expires as waiting mail does.
 //!
 //! A released recipient's lifetime in the queue begins anew. `trace` and its receipt show who
 //! released or deleted a message. `quarantine recover` warns of a virus, and asks at a terminal.
@@ -24,7 +27,12 @@ use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_cluster::{Cluster, Fence, LogIndex, Term};
 use holdfast_core::queue::answer::CommandResult;
-use holdfast_core::queue::quarantine::{ITEMS_MAX, ItemId, Position, QuarantineAct, QuarantineOwner};
+use holdfast_core::queue::message::ClusterTime;
+use holdfast_core::queue::quarantine::options::Days;
+use holdfast_core::queue::quarantine::{
+    Class, Entry, ITEMS_MAX, ItemId, Position, QuarantineAct, QuarantineOwner,
+};
+use holdfast_core::queue::retry::is_expired;
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
 use holdfast_core::queue::{Command, Message, Queue};
 use holdfast_events::mail_event::MailEvent;
@@ -126,8 +134,13 @@ impl Upkeep {
         pause: Duration,
     ) -> bool {
         let mut groups: BTreeMap<_, Vec<ItemId>> = BTreeMap::new();
-        for (item, decision) in Decision::at_home(&lock(&self.queue), customer, after) {
+        let decisions = Decision::at_home(&lock(&self.queue), customer, after);
+        for (item, decision) in decisions {
+            let row = lock(&self.queue).quarantined_row(item);
+            let rejections = row.map_or(0, |row| row.envelope.rejection_count(item.recipient));
             match decision {
+                // It was carried out, and the server has rejected the mail since.
+                Ok(decision) if decision.rejections < rejections => {}
                 Ok(decision) => groups.entry((decision.act, decision.by)).or_default().push(item),
                 Err(why) => job.fail_until(&format!("the decision about {item}: {why}"), pause),
             }
@@ -169,17 +182,20 @@ impl Upkeep {
             return None;
         }
         let queue = Some(lock(&self.queue)).filter(|queue| !queue.is_restoring())?;
-        let (born_until_ms, by) = match place::is_removed(&View::new(&queue, clock::wall()), owner) {
-            true => (u64::MAX, "the domain's removal"),
-            false if !may_expire => return None,
-            false => {
-                (queue.now().0.checked_sub(place::quarantine_days(&queue, owner).ms() + GRACE_MS)?, "expiry")
-            }
+        let is_removed = place::is_removed(&View::new(&queue, clock::wall()), owner);
+        if !is_removed && !may_expire {
+            return None;
+        }
+        let days = place::quarantine_days(&queue, owner);
+        let is_past = |entry: &Entry, days: Days| {
+            is_removed || is_expired(ClusterTime(entry.position.born_ms), days.ms() + GRACE_MS, queue.now())
         };
-        let positions = queue.own_quarantined(owner, Position::OLDEST).map(|entry| entry.position);
-        let old = positions.take_while(|it| it.born_ms <= born_until_ms).map(|it| it.item);
-        let items =
-            Vec::from_iter(old.filter(|it| !Decision::exists(&queue, &owner.customer, *it)).take(ITEMS_MAX));
+        let old = queue.own_quarantined(owner, Position::OLDEST).take_while(|it| is_past(it, days));
+        let old = old.filter(|it| it.class != Class::Rejected && is_past(it, it.days_min));
+        let undecided =
+            old.map(|it| it.position.item).filter(|it| !Decision::exists(&queue, &owner.customer, *it));
+        let items = Vec::from_iter(undecided.take(ITEMS_MAX));
+        let by = if is_removed { "the domain's removal" } else { "expiry" };
         (!items.is_empty()).then_some((items, by))
     }
 
@@ -215,7 +231,8 @@ impl Upkeep {
             return false;
         }
         let mut batch = self.log.batch(0);
-        for (item, row) in &rows {
+        // The line of its bounce tells of a returned recipient.
+        for (item, row) in rows.iter().filter(|_| act != QuarantineAct::Return) {
             let recipient = (&row.envelope.recipients[usize::from(item.recipient)].address).into();
             // The journal may have dropped the message's arrival by now.
             batch.add(&MailEvent::Summary {

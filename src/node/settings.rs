@@ -138,6 +138,8 @@ pub(crate) fn delivery_config(
         hostname: config.smtp.hostname.clone(),
         postmaster: config.smtp.postmaster.clone(),
         public_addresses: d.public_addresses.clone(),
+        rejected_bytes_max: config.quarantine.max_bytes.0,
+        reserve_bytes: config.storage.reserve_bytes.0,
         tls_reports: d.tls_reports,
         connection_age_max: d.max_connection_age.0,
         pipeline_messages: d.pipeline_messages,

@@ -38,8 +38,8 @@ pub(super) fn last_day(flow: &Flow) -> Markup {
         ("Bounced", bounced),
         ("Waiting now", flow.waiting),
     ];
-    let figures =
-        figures.into_iter().chain((flow.quarantined > 0).then_some(("In quarantine", flow.quarantined)));
+    let kept = [("Rejected and kept", flow.rejected), ("In quarantine", flow.quarantined)];
+    let figures = figures.into_iter().chain(kept.into_iter().filter(|(_, count)| *count > 0));
     html! {
         (ui::stats(figures.map(|(name, count)| (name, ui::number(count))).collect()))
         (missing(&flow.missing_datacenters))

@@ -22,12 +22,7 @@ pub(super) fn respond(cx: &Context, reply: Reply) -> Response {
     let mut response = match content {
         Content::Screen(screen) => show(cx, *screen, notice.take()),
         Content::Redirect(path) => redirect(&path),
-        Content::Download { name, media_type, bytes } => {
-            let mut response = response::build(200, &media_type, bytes);
-            let disposition = format!("attachment; filename=\"{}\"", encode(&name));
-            add_header(&mut response, "content-disposition", &disposition);
-            response
-        }
+        Content::Download { name, media_type, bytes } => response::download(&name, &media_type, bytes),
     };
     if let Some((tone, text)) = notice {
         cookies::set_notice(&mut response, tone, &text);

@@ -16,6 +16,7 @@ macro_rules! pages {
 pages! {
     "customers" "From the invitation to your first relayed mail.",
     "customer-server" "Settings for Exchange, Postfix, Google Workspace and others.",
+    "outage" "Read waiting mail, and get back what your server has rejected.",
     "log" "See what happened to a message and what waits, or pause for planned work.",
     "release" "Get a message back from the quarantine.",
     "quarantine" "Stop spam and viruses, and allow or block senders.",

@@ -233,6 +233,11 @@ fn main_menu(caller: &Caller) -> Menu {
         Realm::Customer(id) => {
             let menu =
                 menu.add(&format!("/customers/{id}"), &CUSTOMER, &|it| may_open(caller, id.as_str(), it));
+            // Administrators reach it from a domain's waiting mail.
+            let reads_waiting =
+                !me.has(DomainView) && caller.readable_domains(id.as_str()).is_ok_and(|it| !it.is_empty());
+            let menu =
+                menu.add_page("Waiting mail", reads_waiting.then(|| format!("/customers/{id}/waiting")));
             if me.role == Role::MailboxUser {
                 let own = |page| mailbox_page(id.as_str(), &me.actor.name, page);
                 return menu

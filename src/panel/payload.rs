@@ -1,8 +1,10 @@
 //! The bodies and results of API operations. Each type also describes itself.
 
+use super::response::BINARY;
 use axum::response::Response;
 use bytes::Bytes;
 use holdfast_control::customers::warnings::Warnings;
+use holdfast_filter::reading::Attachment;
 use holdfast_tenancy::Version;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::Serialize;
@@ -15,7 +17,6 @@ use super::response::{self, JSON};
 
 const CSV: &str = "text/csv";
 /// The type of a file in any format.
-const BINARY: &str = "application/octet-stream";
 /// Further types that clients give a list of mailboxes. Its content decides how it is read.
 const FILE_TYPES: [&str; 5] = [
     "application/vnd.ms-excel",
@@ -205,6 +206,16 @@ impl Success for JsonLines {
 
     fn describe(_: &mut SchemaGenerator) -> Value {
         described("Success", "text/plain", json!({ "type": "string" }))
+    }
+}
+
+impl Success for Attachment {
+    fn write(self) -> Response {
+        response::download(&self.name, BINARY, self.bytes)
+    }
+
+    fn describe(_: &mut SchemaGenerator) -> Value {
+        described("Success", BINARY, json!({ "type": "string", "format": "binary" }))
     }
 }
 

@@ -6,6 +6,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use data_encoding::BASE64;
 
+use super::input::encode;
+
 const POLICY: &str = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
 
 const SECURITY_HEADERS: [(&str, &str); 9] = [
@@ -22,6 +24,8 @@ const SECURITY_HEADERS: [(&str, &str); 9] = [
 ];
 
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
+/// The type of a stranger's file, whose own claim no browser should act on.
+pub(super) const BINARY: &str = "application/octet-stream";
 pub(super) const JSON: &str = "application/json";
 
 /// Builds a response. An empty `media_type` is left out.
@@ -31,6 +35,20 @@ pub(super) fn build(status: u16, media_type: &str, body: impl Into<Body>) -> Res
     if !media_type.is_empty() {
         add_header(&mut response, "content-type", media_type);
     }
+    response
+}
+
+/// Builds the response with a file that the browser saves and does not show.
+pub(super) fn download(name: &str, media_type: &str, bytes: Vec<u8>) -> Response {
+    let mut response = build(200, media_type, bytes);
+    let encoded = encode(name);
+    // Only the second form is decoded by all browsers (RFC 6266).
+    let extended = if encoded == name { String::new() } else { format!("; filename*=UTF-8''{encoded}") };
+    add_header(
+        &mut response,
+        "content-disposition",
+        &format!("attachment; filename=\"{encoded}\"{extended}"),
+    );
     response
 }
 

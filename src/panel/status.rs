@@ -1,7 +1,7 @@
 //! Shows a domain's status, in the same words and colours on every page.
 
 use holdfast_core::text::counted;
-use holdfast_tenancy::domain_status::{DomainStatus, MailState};
+use holdfast_tenancy::domain_status::{self, DAY_FORMAT, DomainStatus, MailState};
 use maud::{Markup, html};
 
 use super::ui::{self, Tone};
@@ -18,16 +18,20 @@ pub(super) fn tone(state: MailState) -> Tone {
     }
 }
 
-/// Renders the status in a list.
-pub(super) fn badge(state: MailState, label: &str) -> Markup {
-    ui::badge(tone(state), label)
+/// Mail that waits for a decision is never green, although new mail arrives.
+fn labeled_tone(state: MailState, label: &str) -> Tone {
+    if label == domain_status::SOME_REJECTED { Tone::Warn } else { tone(state) }
 }
 
-/// Says that the waiting mail is safe. A message counts once for each recipient.
+/// Renders the status in a list.
+pub(super) fn badge(state: MailState, label: &str) -> Markup {
+    ui::badge(labeled_tone(state, label), label)
+}
+
+/// Says that the waiting and the rejected mail is safe.
 fn safety(status: &DomainStatus) -> String {
-    let verb = if status.waiting == 1 { "is" } else { "are" };
-    let until = status.safe_until.map(|at| ui::local(at.0, " until %b %-d")).unwrap_or_default();
-    format!("{} {verb} safe with us{until}.", counted(ui::number(status.waiting), "message"))
+    let (recipients, until) = status.kept();
+    domain_status::safety(recipients, until.map(|at| ui::local(at.0, DAY_FORMAT)).as_deref())
 }
 
 /// Renders the whole status.
@@ -37,11 +41,15 @@ pub(super) fn callout(status: &DomainStatus) -> Markup {
 
 /// Renders the whole status, with `actions` after its finding.
 pub(super) fn callout_with(status: &DomainStatus, actions: Markup) -> Markup {
-    let is_waiting = status.waiting > 0 && status.is_trouble() && status.state != MailState::Rejecting;
+    let is_at_stake = if status.state == MailState::Rejecting { status.rejected } else { status.waiting } > 0;
+    let is_waiting = is_at_stake && status.is_trouble();
     let body = html! {
         @if is_waiting { p.verdict { strong { (safety(status)) } } }
         h2 id="domain-status" { (status.label) }
         p { (ui::with_times(&status.detail)) }
+        @if status.rejected > 0 {
+            p { "We keep " strong { (counted(ui::number(status.rejected), "message")) } " that your server has rejected." }
+        }
         (actions)
         @if let Some(reply) = &status.reply {
             // Our own diagnostics begin with an enhanced status code.
@@ -58,5 +66,5 @@ pub(super) fn callout_with(status: &DomainStatus, actions: Markup) -> Markup {
             }
         }
     };
-    ui::callout(tone(status.state), body)
+    ui::callout(labeled_tone(status.state, status.label), body)
 }

@@ -65,6 +65,11 @@ impl Customer {
         Prefix::new(Kind::CustomerIndex, &format!("{owner}{}/", if with_restricted { "all" } else { "open" }))
     }
 
+    /// Lists the ids of all customers.
+    pub fn all_ids(view: &View<'_>) -> Vec<CustomerId> {
+        Vec::from_iter(Self::ids_in(view, &Self::index(None, true)))
+    }
+
     /// Returns what its reseller sees of its mail.
     pub fn resellers_access(&self) -> MailAccess {
         self.reseller.as_ref().map_or(MailAccess::None, |it| it.mail_access)

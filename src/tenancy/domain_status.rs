@@ -14,7 +14,7 @@
 //! | none | `setup` |
 
 use holdfast_core::queue::quarantine::options::IfAway;
-use holdfast_core::text::thousands;
+use holdfast_core::text::{counted, thousands};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -34,6 +34,10 @@ const UNTRIED_S: u64 = 3 * 60;
 /// Most alarms that [`alarms`] examines, because the queue is locked meanwhile.
 const ALARMS_MAX: usize = 200;
 
+/// The label of a domain whose server takes mail, while we keep some that it has rejected.
+pub const SOME_REJECTED: &str = "Some mail rejected";
+/// The format of the day in [`safety`].
+pub const DAY_FORMAT: &str = "%b %-d";
 /// The explanation for a domain whose route was removed with its mail held.
 pub const HELD: &str = "Mail for this domain is on hold, and new mail is refused. Ask support to release it.";
 /// The explanation for a suspended customer.
@@ -61,7 +65,7 @@ pub enum MailState {
     Unreachable,
     /// The server refuses us altogether.
     Refusing,
-    /// The server rejects one message after another, and these bounce.
+    /// The server rejects one message after another. These bounce, unless the domain keeps them.
     Rejecting,
 }
 
@@ -96,6 +100,10 @@ pub struct DomainStatus {
     pub waiting: u64,
     /// The time until which none of that mail is returned to its sender; null if none waits, or none expires for now.
     pub safe_until: Option<Timestamp>,
+    /// The recipients that the server has rejected, and whose mail we keep. `waiting` lacks them.
+    pub rejected: u64,
+    /// The time until which none of the rejected mail is returned; null if there is none, or none expires for now.
+    pub rejected_safe_until: Option<Timestamp>,
     /// True if the relay's last check still tells how the server is.
     #[serde(skip)]
     pub agrees_with_check: bool,
@@ -114,7 +122,8 @@ impl DomainStatus {
             let detail = status.detail.clone() + " Your account is also suspended, so we take no new mail.";
             return Ok(DomainStatus { detail, ..status });
         }
-        Ok(DomainStatus { waiting: status.waiting, ..Self::new(MailState::Paused, "Suspended", SUSPENDED) })
+        let DomainStatus { waiting, rejected, .. } = status;
+        Ok(DomainStatus { waiting, rejected, ..Self::new(MailState::Paused, "Suspended", SUSPENDED) })
     }
 
     /// As [`DomainStatus::of`], apart from a suspension of the customer, which delivery ignores.
@@ -144,8 +153,14 @@ impl DomainStatus {
         let expires = lifetime_s > 0
             && status.state != MailState::Paused
             && !suspension::covers(view.queue(), &claim.name);
+        let end = |oldest: Option<Timestamp>| oldest.filter(|_| expires).map(|at| at.plus(lifetime_s));
+        let rejected = view.rejected(&claim.name);
+        let needs_decision = status.state == MailState::Ok && rejected.recipients > 0;
         Ok(DomainStatus {
-            safe_until: facts.oldest_at.filter(|_| expires).map(|at| at.plus(lifetime_s)),
+            label: if needs_decision { SOME_REJECTED } else { status.label },
+            safe_until: end(facts.oldest_at),
+            rejected: rejected.recipients,
+            rejected_safe_until: end(rejected.oldest_unix_s.map(Timestamp)),
             ..status
         })
     }
@@ -163,6 +178,8 @@ impl DomainStatus {
             observed_at: None,
             waiting: 0,
             safe_until: None,
+            rejected: 0,
+            rejected_safe_until: None,
             agrees_with_check: false,
         }
     }
@@ -175,10 +192,22 @@ impl DomainStatus {
         DomainStatus { remedy: Some(explain(reply).1.into()), reply: Some(reply.into()), ..self }
     }
 
+    /// Returns the number of waiting and rejected recipients, and the time at which the first is returned.
+    pub fn kept(&self) -> (u64, Option<Timestamp>) {
+        (self.waiting + self.rejected, self.safe_until.into_iter().chain(self.rejected_safe_until).min())
+    }
+
     /// True if mail does not arrive as it should, although the domain is set up.
     pub fn is_trouble(&self) -> bool {
         self.state > MailState::Setup
     }
+}
+
+/// Says that some mail is safe, if need be until a day. A message counts once for each recipient.
+pub fn safety(recipients: u64, until: Option<&str>) -> String {
+    let verb = if recipients == 1 { "is" } else { "are" };
+    let until = until.map(|day| format!(" until {day}")).unwrap_or_default();
+    format!("{} {verb} safe with us{until}.", counted(thousands(recipients), "message"))
 }
 
 /// Lists the domains and routes whose server refuses us or rejects their mail.
@@ -204,6 +233,8 @@ struct Facts {
     has_silent_cell: bool,
     /// The domain's choice, while a scanner that it needs is away.
     scanner_away: Option<IfAway>,
+    /// True if the mail that the server rejects is kept.
+    keeps_rejected: bool,
     waiting: u64,
     /// True if certainly no mail waits. Under a wide route, or among too many domains, it is not counted.
     is_drained: bool,
@@ -230,6 +261,7 @@ impl Facts {
             is_held: queue.route(name).is_some_and(|(_, entry)| entry.route.is_none()),
             is_paused: queue.pause_covering(name).is_some(),
             own_pause_until: if pause::is_running(queue, name) { pause::end(view, name)? } else { None },
+            keeps_rejected: own_route(view, name).is_some_and(|it| it.keep_rejected),
             waiting: waiting.recipients,
             is_drained: !name.starts_with(['.', '*']) && view.is_drained(name),
             has_silent_cell: !view.elsewhere().silent_cells.is_empty(),
@@ -370,9 +402,10 @@ fn of_attempts(facts: &Facts) -> DomainStatus {
     let Some(outcome) = outcome else {
         return unchecked("Your mail server is named, but has not been checked yet.");
     };
+    let fate = if facts.keeps_rejected { "" } else { ", whose mail was returned" };
     let rejected = match rejections {
-        1 => "the last recipient, whose mail was returned".into(),
-        _ => format!("the last {} recipients, whose mail was returned", thousands(*rejections)),
+        1 => format!("the last recipient{fate}"),
+        _ => format!("the last {} recipients{fate}", thousands(*rejections)),
     };
     let status = match outcome {
         Outcome::Delivered => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::backlog::DomainBacklog;
 use holdfast_core::queue::fleet::Cell;
+use holdfast_core::queue::rejected_index::DomainRejections;
 use serde::{Deserialize, Serialize};
 
 /// Hours, including the running one, in which a delivery counts as recent.
@@ -48,11 +49,33 @@ impl Waiting {
     }
 }
 
+/// The recipients of one domain that its server has rejected, and that are kept.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rejected {
+    /// Their number.
+    pub recipients: u64,
+    /// The time from which the oldest has waited, in Unix seconds.
+    pub oldest_unix_s: Option<u64>,
+}
+
+impl Rejected {
+    fn of(own: &DomainRejections) -> Rejected {
+        Rejected { recipients: own.usage().items, oldest_unix_s: own.oldest_unix_s() }
+    }
+
+    fn add(&mut self, other: Rejected) {
+        self.oldest_unix_s = self.oldest_unix_s.into_iter().chain(other.oldest_unix_s).min();
+        self.recipients += other.recipients;
+    }
+}
+
 /// The waiting mail of other clusters. It is empty outside a fleet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Elsewhere {
     recipients: u64,
     domains: BTreeMap<String, Waiting>,
+    #[serde(default)]
+    rejected: BTreeMap<String, Rejected>,
     /// The names of the clusters that may have mail, and did not answer.
     pub missing: Vec<String>,
     /// The name of the cluster whose answer this is.
@@ -70,6 +93,7 @@ pub struct Elsewhere {
 pub(super) static NOTHING_ELSEWHERE: Elsewhere = Elsewhere {
     recipients: 0,
     domains: BTreeMap::new(),
+    rejected: BTreeMap::new(),
     missing: Vec::new(),
     cluster: String::new(),
     silent_cells: BTreeSet::new(),
@@ -83,7 +107,8 @@ impl Elsewhere {
         let domains =
             backlog.domains().map(|(name, it)| (name.into(), Waiting::of(queue, name, it))).collect();
         let cluster = queue.fleet().map(|it| it.roster.name_of(it.own).into()).unwrap_or_default();
-        Elsewhere { recipients: backlog.recipients, domains, cluster, ..Elsewhere::default() }
+        let rejected = queue.rejected().domains().map(|(name, it)| (name.into(), Rejected::of(it))).collect();
+        Elsewhere { recipients: backlog.recipients, domains, rejected, cluster, ..Elsewhere::default() }
     }
 
     /// Adds up new `answers`. A `missing` cluster that comes with its silent cell counts as it last answered.
@@ -95,6 +120,9 @@ impl Elsewhere {
             sum.recipients += answer.recipients;
             for (name, waiting) in &answer.domains {
                 sum.domains.entry(name.clone()).or_default().add(waiting);
+            }
+            for (name, rejected) in &answer.rejected {
+                sum.rejected.entry(name.clone()).or_default().add(*rejected);
             }
         }
         let silent_cells = missing.values().flatten().copied().collect();
@@ -125,7 +153,20 @@ impl Elsewhere {
         Some(sum)
     }
 
-    /// True if certainly no mail waits for `name`, here or in `queue`.
+    /// Returns the rejected mail of `name` here and in `queue`. [`Elsewhere::waiting`] lacks it.
+    pub fn rejected(&self, queue: &Queue, name: &str) -> Rejected {
+        let mut sum = queue.rejected().of(name).map(Rejected::of).unwrap_or_default();
+        sum.add(self.rejected.get(name).copied().unwrap_or_default());
+        sum
+    }
+
+    /// Returns the domains with rejected mail here or in `queue`.
+    pub fn rejecting_domains<'a>(&'a self, queue: &'a Queue) -> BTreeSet<&'a str> {
+        let own = queue.rejected().domains().map(|(name, _)| name);
+        own.chain(self.rejected.keys().map(String::as_str)).collect()
+    }
+
+    /// True if certainly no mail waits for `name`, here or in `queue`. Rejected mail does not count.
     pub fn is_drained(&self, queue: &Queue, name: &str) -> bool {
         queue.backlog().exact_count(name) == Some(0)
             && self.missing.is_empty()

@@ -119,6 +119,8 @@ pub struct Flow {
     pub hours: Vec<MailCounts>,
     /// Recipients that wait now.
     pub waiting: u64,
+    /// Recipients that their server has rejected, and whose mail is kept now.
+    pub rejected: u64,
     /// Recipients in quarantine now.
     pub quarantined: u64,
     /// Up to 20 domains with waiting mail: those that need attention first, then by recipients.
@@ -141,6 +143,7 @@ impl Default for Flow {
             last_day,
             hours,
             waiting: 0,
+            rejected: 0,
             domains: Vec::new(),
             quarantined: 0,
             domains_needing_attention: 0,
@@ -156,6 +159,8 @@ impl Flow {
         let mut flow = Flow { waiting: view.elsewhere().recipients(view.queue()), ..Flow::default() };
         flow.add_day(&view.queue().traffic(None));
         flow.quarantined = view.queue().quarantined_in_fleet(None);
+        let rejecting = view.elsewhere().rejecting_domains(view.queue());
+        flow.rejected = rejecting.into_iter().map(|name| view.rejected(name).recipients).sum();
         for name in view.elsewhere().domains(view.queue()) {
             flow.rank(view, name, &view.waiting(name).unwrap_or_default());
         }
@@ -169,6 +174,7 @@ impl Flow {
             let owner = QuarantineOwner { customer: customer.to_string(), domain: name.into() };
             self.quarantined += view.queue().quarantined_in_fleet(Some(&owner));
         }
+        self.rejected += view.rejected(name).recipients;
         if let Some(waiting) = view.waiting(name) {
             self.waiting += waiting.recipients;
             self.rank(view, name, &waiting);

@@ -355,7 +355,7 @@ fn p8_full_settings_stop_no_login_release_digest_or_revocation() {
         Decision::save_all(
             tx,
             "small",
-            &[(item, Decision { act, by, at, domain, mailbox, block: None })],
+            &[(item, Decision { act, by, at, domain, mailbox, block: None, rejections: 0 })],
             &[].into(),
         )
         .unwrap();

@@ -99,6 +99,7 @@ kinds! {
     Person "person" saved,
     PlansTold "plans-told" saved,
     Protected "protected" saved,
+    RejectionsTold "rejections-told" unsaved,
     RelayAllowance "relay-allowance" unsaved,
     RelayCheck "relay-check" saved,
     Request "request" unsaved,
@@ -121,6 +122,7 @@ kinds! {
     Suspension "suspension" saved,
     TestMail "test-mail" unsaved,
     TestMailWay "test-mail-way" unsaved,
+    Undelivered "undelivered" unsaved,
     Webhook "webhook" unsaved,
     WebhookResult "webhook-result" unsaved,
 }

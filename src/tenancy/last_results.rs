@@ -54,7 +54,7 @@ pub enum Outcome {
     Unreachable,
     /// The server refuses us altogether, and the mail waits.
     Refused,
-    /// The server rejected a sender or a recipient, and the mail bounced.
+    /// The server rejected a sender or a recipient for good.
     Rejected,
     /// The server rejected a message after it had accepted a recipient, which no check can see.
     RejectedContent,
@@ -71,7 +71,7 @@ impl Outcome {
         }
     }
 
-    /// True if the mail bounced.
+    /// True if the mail bounced, or was kept as rejected.
     pub fn is_rejection(self) -> bool {
         matches!(self, Outcome::Rejected | Outcome::RejectedContent)
     }
@@ -105,7 +105,7 @@ pub struct LastResults {
     pub since: Timestamp,
     /// The node that made the attempt.
     pub node: u64,
-    /// Recipients that bounced since the last delivery.
+    /// Recipients that were rejected since the last delivery.
     pub rejections: u64,
     /// The time of the last delivery to this relay.
     pub delivered_at: Option<Timestamp>,

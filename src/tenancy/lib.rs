@@ -46,6 +46,7 @@
 //! | `site`, `logo` | the name, logo and address under which people know the service |
 //! | `zone` | time zones by name |
 //! | `mail`, `mail_html`, `outbox` | the mail that belongs to a change; its design; mail to all administrators |
+//! | `undelivered` | the addresses at which that mail has bounced |
 
 pub mod activity;
 mod activity_block;
@@ -126,6 +127,7 @@ pub mod throttle;
 mod timestamp;
 pub mod totp;
 mod transaction;
+pub mod undelivered;
 pub mod unicode;
 mod version;
 mod view;

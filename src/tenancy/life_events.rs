@@ -87,7 +87,8 @@ fn row(kind: Kind) -> [Fate; 9] {
         | PlansTold | SendingLimits | Suspended | Suspension =>
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Ends, Stays, Stays],
         Allowance | Beginning | Decision | DecisionBell | DeliveryRetry | FormerDomain | FormerHolder
-        | RelayAllowance | SendingRemoval | TestMail | TestMailWay | Webhook | WebhookResult =>
+        | RejectionsTold | RelayAllowance | SendingRemoval | TestMail | TestMailWay | Undelivered | Webhook
+        | WebhookResult =>
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Lapses, Stays, Stays],
         Reseller | ResellerLogo =>
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Stays, Stays, Ends],

@@ -66,10 +66,9 @@ impl Rule {
             | Counts | CountsSerial | CustomerIndex | Decision | DecisionBell | Delivery | DeliveryAlarm
             | DeliveryRetry | Digest | DirectoryRuns | Drill | Egress | FeedResult | Guard
             | InvitationBounce | KeyUse | ListChange | LoginLink | Outage | Outbox | PasswordLink
-            | PlansTold | RelayAllowance | RelayCheck | Request | SendingCheck | SendingRemoval
-            | SentForms | Session | SsoAttempt | TestMail | TestMailWay | Webhook | WebhookResult => {
-                Rule::Bookkeeping
-            }
+            | PlansTold | RejectionsTold | RelayAllowance | RelayCheck | Request | SendingCheck
+            | SendingRemoval | SentForms | Session | SsoAttempt | TestMail | TestMailWay | Undelivered
+            | Webhook | WebhookResult => Rule::Bookkeeping,
         }
     }
 }

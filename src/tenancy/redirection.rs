@@ -81,7 +81,8 @@ pub fn note_unread_recovery(tx: &mut Transaction<'_>, owner: &QuarantineOwner) -
 pub fn require_delivered(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<()> {
     for owner in place::family(view, owner) {
         let Some(at) = claim(view, &owner)?.and_then(|it| it.unread_recovery_at) else { continue };
-        let oldest_s = view.waiting(&owner.domain).and_then(|it| it.oldest_unix_s);
+        let waiting = view.waiting(&owner.domain).and_then(|it| it.oldest_unix_s);
+        let oldest_s = waiting.into_iter().chain(view.rejected(&owner.domain).oldest_unix_s).min();
         if oldest_s.unwrap_or(view.now().0) <= at.plus(RECOVERY_S).0 || !view.elsewhere().missing.is_empty() {
             return Err(ServiceError::Refused(
                 "Mail that our staff or a reseller have released from the quarantine may still wait. Until all our \

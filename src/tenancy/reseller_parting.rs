@@ -11,7 +11,6 @@ use super::error::{ServiceError, ServiceResult};
 use super::filter::senders;
 use super::ids::{CustomerId, Realm, ResellerId};
 use super::life_events::LifeEvent;
-use super::notices::contacts::{self, Contacts};
 use super::people;
 use super::permission::Detail;
 use super::person::Person;
@@ -91,8 +90,5 @@ pub fn leave(tx: &mut Transaction<'_>, customer: &CustomerId, former: &ResellerI
         .iter()
         .filter(|it| it.maker.realm.reseller() == Some(former))
         .for_each(|it| it.delete(tx));
-    if tx.get(&Contacts::key(customer))?.is_none_or(|it| it.is_empty()) {
-        contacts::forget_outages(tx, customer);
-    }
     Ok(())
 }

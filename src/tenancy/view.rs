@@ -15,7 +15,7 @@ use holdfast_core::queue::{Queue, feature_level};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::elsewhere::{Elsewhere, NOTHING_ELSEWHERE, Waiting};
+use super::elsewhere::{Elsewhere, NOTHING_ELSEWHERE, Rejected, Waiting};
 use super::error::ServiceResult;
 use super::kind::Kind;
 use super::paging::{Page, PageRequest, SCAN_MAX, cursor};
@@ -67,6 +67,11 @@ impl<'a> View<'a> {
     /// Returns the mail that waits for a domain in all clusters.
     pub fn waiting(&self, domain: &str) -> Option<Waiting> {
         self.elsewhere.waiting(self.queue, domain)
+    }
+
+    /// Returns a domain's rejected mail that is kept, in all clusters.
+    pub fn rejected(&self, domain: &str) -> Rejected {
+        self.elsewhere.rejected(self.queue, domain)
     }
 
     /// True if certainly no mail waits for a domain in any cluster.

@@ -145,7 +145,7 @@ pub fn of_accounts(view: &View<'_>, quarantine_owner: &QuarantineOwner, names: &
     );
     (!found.is_empty()).then(|| {
         format!(
-            "An account in the panel has the address {}. It outlives the mailbox and its quarantine_owner, but then gets no senders or subjects by mail. If its owner has \
+            "An account in the panel has the address {}. It outlives the mailbox and its holder, but then gets no senders or subjects by mail. If its owner has \
              left, remove it under People.",
             found.join(", and another ")
         )

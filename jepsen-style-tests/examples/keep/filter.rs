@@ -6,6 +6,7 @@ use std::time::Duration;
 use jepsen_style_tests::panel::filter::{STRANGER, letter, letter_of, write_lessons};
 use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
+use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
 use crate::{archive, save, start_panel, wait_checkpoints};
@@ -42,6 +43,29 @@ pub fn quarantine(folder: &Path) {
     let facts = json!({ "customer": acme.path, "token": token, "id": id });
     save(&panel.nodes, "filter.json", facts.to_string());
     archive(&mut panel.nodes, "pki/ca.crt receipt.json filter.json", folder);
+}
+
+/// Mail that its server has rejected, and that is kept.
+pub fn rejected(folder: &Path) {
+    let mut panel = start_panel(Panel::start_archived_filter);
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann", "bob"]);
+    let api = panel.key(&panel.administrator(&acme), &[]);
+    panel.turn_scanner_on(&acme);
+    api.patch(&acme.domain_path, json!({ "read_waiting": true })).assert_ok();
+    let send =
+        |to: &str, subject: &str| panel.stranger(1).send(STRANGER, to, &letter(to, subject, "Normal."));
+    send("bob@acme.example", "Taken").expect("a 250");
+    panel.wait_mail("bob", 0);
+    panel.quarantine("bob@acme.example", "With its days");
+    panel.server.set_refusal("RCPT TO:<ann", Some("552 5.2.2 Mailbox is full"));
+    for (count, subject) in [(1, "In a checkpoint"), (2, "In the log")] {
+        wait_checkpoints();
+        send("ann@acme.example", subject).expect("a 250");
+        wait_for("the rejection", PATIENCE, || {
+            api.get(&acme.domain_path).json()["status"]["rejected"] == count
+        });
+    }
+    archive(&mut panel.nodes, "", folder);
 }
 
 /// Mail in the quarantines of two customers.

@@ -30,7 +30,7 @@ use jepsen_style_tests::tools::program;
 /// Brings a cluster into some state, and archives it in a folder.
 type Writer = fn(&Path);
 
-const PARTS: [(&str, Writer); 15] = [
+const PARTS: [(&str, Writer); 16] = [
     ("relay", relay::write),
     ("applications", applications::write),
     ("fleet", fleet::write),
@@ -46,6 +46,7 @@ const PARTS: [(&str, Writer); 15] = [
     ("people", filter::people),
     ("model", filter::model),
     ("senders", filter::senders),
+    ("rejected", filter::rejected),
 ];
 
 fn main() {

@@ -26,6 +26,8 @@ pub const DIRECTORIES_LEVEL: u64 = 19;
 pub const PARTITIONS_LEVEL: u64 = 23;
 /// The first level with packed lists of senders.
 pub const PACKED_SENDERS_LEVEL: u64 = 24;
+/// The first level that keeps rejected mail.
+pub const REJECTIONS_LEVEL: u64 = 29;
 const FEATURE_LEVEL: u64 = 10;
 
 /// A running cluster with the panel.

@@ -4,12 +4,14 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use super::PATIENCE;
 use super::cluster::{ACCOUNTS_LEVEL, Panel};
 use super::mail::Mail;
 use super::setup::Tenant;
 use super::smarthost::Submitter;
 use crate::peers::odd_scanner::{OddScanner, SUSPICIOUS};
 use crate::run::sender::Client;
+use crate::tools::wait_for;
 
 /// The first level with a filter.
 pub const FEATURE_LEVEL: u64 = 17;
@@ -92,6 +94,11 @@ impl Panel {
         self.set_filter(tenant, json!({ "on": true, "digest_hours": [] }));
     }
 
+    /// Turns it on without the learned model, so that a test's wording does not matter.
+    pub fn turn_scanner_on(&self, tenant: &Tenant) {
+        self.set_filter(tenant, json!({ "on": true, "digest_hours": [], "learned": false }));
+    }
+
     /// Turns it on without the search for impersonation, so that different customers can share a transaction.
     pub fn turn_shared_filter_on(&self, tenant: &Tenant) {
         self.set_filter(tenant, json!({ "on": true, "digest_hours": [], "impersonation": "off" }));
@@ -125,6 +132,40 @@ impl Panel {
         self.api().post(&format!("{}/filter/digests", tenant.domain_path), Value::Null).assert_ok();
         let mut mails = (first..first + 100).map(|index| self.wait_mail(address, index));
         mails.find(|mail| mail.header.contains("Subject: Quarantine")).expect("a digest")
+    }
+
+    /// Sends a file to `to`, for which the customer's server gives `reply`. Returns its queue id.
+    pub fn send_refused(&self, tenant: &Tenant, to: &str, reply: &str) -> String {
+        self.set_filter(tenant, json!({ "learned": false }));
+        self.server.set_refusal(&format!("RCPT TO:<{to}"), Some(reply));
+        let body = "--p\r\n\r\nResults\r\n--p\r\nContent-Disposition: attachment; filename=lab.txt\r\n\r\nNormal\r\n--p--";
+        let message = letter_of(to, "Your file", "multipart/mixed; boundary=p", body);
+        self.stranger(1).send(STRANGER, to, &message).expect("a 250")
+    }
+
+    /// Has the server reject a message to `to`, and returns its item in the quarantine's list.
+    pub fn rejected_item(&self, tenant: &Tenant, to: &str) -> String {
+        let item = self.send_refused(tenant, to, "552 5.2.2 Mailbox full") + "-0";
+        let path = format!("{}/quarantine/{item}", tenant.path);
+        wait_for("the rejection", PATIENCE, || self.api().get(&path).status == 200);
+        item
+    }
+
+    /// Adds a customer with readable waiting mail and rejected mail. Returns its own key, and ids by their placeholders.
+    pub fn furnish_outage(&self) -> Value {
+        let tenant = self.customer("Ward", "ward.example");
+        self.relay_mailboxes(&tenant, &["slow", "full"]);
+        self.turn_filter_on(&tenant);
+        let api = self.key(&self.administrator(&tenant), &[]);
+        api.patch(&tenant.domain_path, json!({ "read_waiting": true, "mailbox_login": true })).assert_ok();
+        let ids = json!({
+            "customer": tenant.id,
+            "domain": tenant.domain,
+            "message": self.send_refused(&tenant, "slow@ward.example", "450 4.2.1 Busy"),
+            "number": 1,
+            "item": self.rejected_item(&tenant, "full@ward.example"),
+        });
+        json!({ "key": api.key, "ids": ids })
     }
 
     /// Gives the mailbox `info` a quarantined message and a digest. Returns ids by their placeholders in routes.

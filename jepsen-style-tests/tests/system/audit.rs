@@ -141,6 +141,7 @@ admin | "backup","action":"confirm","taken_unix_ms":0 |
 admin | "backup","action":"check","backup":DIGEST,"tags":[] |
 admin | "backup","action":"begin","backup":DIGEST,"tags":[],"cluster":"c","taken_unix_ms":0 | restore: begin backup 070707070707 of cluster c, ...
 admin | "backup","action":"load","backup":DIGEST,"number":0,"part":"" |
+admin | "backup","action":"complete" | restore --finish
 admin | "backup","action":"finish","backup":DIGEST,"parts":0 | restore: finish backup 070707070707
 admin | "logs","action":"order","with":["vault",{"run":[0,"verify"]}] |
 admin | "logs","action":"forget","with":"vault" | logs forget vault

@@ -201,6 +201,9 @@ fn the_runbook_restores_the_service_after_a_rotation_and_no_sender_gets_a_5yz() 
         wait_all("mail afterwards", Outcome::Ok);
         nodes.wait_healthy();
         follow(nodes, "4. ");
+        wait_reply(nodes, 2, "nobody@acme.example", 451);
+        assert!(run(nodes, "holdfast status", 0).contains("holdfast restore --finish"));
+        follow(nodes, "6. ");
     });
     assert!(!history.iter().any(|sent| matches!(sent.outcome, Outcome::Fail(500..))), "{history:?}");
     nodes.wait_drained(PATIENCE);
@@ -261,11 +264,19 @@ fn a_restore_that_is_interrupted_defers_mail_and_goes_on_under_another_leader() 
     let other = nodes.wait_leader();
     assert_eq!([reply(&nodes, other, &last), reply(&nodes, other, "a@b.example")], [451; 2]);
     assert_refused(&nodes, "holdfast route set b.example --mx", "a restore is unfinished");
+    assert_refused(&nodes, "holdfast restore --finish", "no backup is wholly loaded");
     assert_refused(&nodes, "holdfast status --check", "holdfast restore");
     assert!(run(&nodes, "holdfast restore full.backup --yes", 0).contains("continuing after part 1 of 3"));
     nodes.start(leader);
     nodes.wait_open(leader);
     wait_reply(&nodes, leader, &last, 250);
+    assert_eq!(
+        [reply(&nodes, leader, "nobody@test.example"), reply(&nodes, leader, "a@b.example")],
+        [451; 2]
+    );
+    assert!(nodes.metrics(leader).unwrap().contains("holdfast_restore_unfinished 1\n"));
+    assert!(run(&nodes, "holdfast restore --finish", 0).contains("550 again"));
+    assert!(run(&nodes, "holdfast restore --finish", 0).contains("nothing was changed"));
     wait_reply(&nodes, leader, "nobody@test.example", 550);
     assert_refused(&nodes, "holdfast restore full.backup --yes", "restored already");
     run(&nodes, "holdfast audit --verify", 0);
@@ -314,6 +325,7 @@ fn an_empty_cluster_defers_strangers_and_refuses_a_bad_backup_whole() {
         0,
     );
     wait_reply(&nodes, 1, "ann@example.org", 250);
+    run(&nodes, "holdfast restore --finish", 0);
     wait_reply(&nodes, 1, "a@example.net", 550);
 }
 

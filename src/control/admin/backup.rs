@@ -72,6 +72,8 @@ pub enum BackupRequest {
         /// The number of its parts.
         parts: u64,
     },
+    /// Reports that the changes since the backup are repeated. Answers false if none were awaited.
+    Complete,
 }
 
 /// An item of the answer to [`BackupRequest::Take`].
@@ -104,6 +106,7 @@ impl BackupRequest {
             Self::Finish { backup, .. } => {
                 (Scope::Quorum, format!("restore: finish backup {}", short_id(backup)))
             }
+            Self::Complete => (Scope::Quorum, "restore --finish".into()),
         };
         Some(Audit::new(scope, action))
     }
@@ -113,7 +116,8 @@ impl Operation for BackupRequest {
     type Answer = Value;
 
     fn policy(&self) -> Policy {
-        Policy { role: Role::Admin, runs_on: RunsOn::AnyNode, audit: self.audit(), activity: Activity::None }
+        let runs_on = if *self == Self::Complete { RunsOn::Primary } else { RunsOn::AnyNode };
+        Policy { role: Role::Admin, runs_on, audit: self.audit(), activity: Activity::None }
     }
 
     async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
@@ -137,6 +141,7 @@ impl Operation for BackupRequest {
             BackupRequest::Finish { backup, parts } => {
                 operations.restore_step(RestoreStep::Finish { backup, parts }).await
             }
+            BackupRequest::Complete => answer.end(json!(operations.complete_restore().await?)).await,
         }
     }
 }

@@ -123,6 +123,13 @@ impl Caller {
                 .push(format!("The room for {} is running out. See Capacity in the manual.", bound.label()));
             health = if health == Health::Flowing { Health::Degraded } else { health };
         }
+        if self.service.view(|view| view.queue().may_lack_changes()) {
+            findings.push(
+                "The last restore is unfinished, so unknown recipients get 451. See `holdfast status`."
+                    .into(),
+            );
+            health = if health == Health::Flowing { Health::Degraded } else { health };
+        }
         Ok(ClusterOverview {
             health,
             findings,

@@ -311,8 +311,8 @@ impl Caller {
             "Lifted the suspension of the customer"
         };
         self.record(tx, activity::ActivityKind::Change, Event::customer(&customer.id, text));
-        let contacts = tx.get(&Contacts::key(&customer.id))?.filter(|it| !it.is_empty());
-        contacts.map_or(Ok(()), |it| Notice::Suspension(suspends).send(tx, customer, &it, &settings.site))
+        let contacts = tx.get(&Contacts::key(&customer.id))?.unwrap_or_default();
+        Notice::Suspension(suspends).send(tx, customer, &contacts, &settings.site)
     }
 
     /// True if the caller may let staff read the customer's mail. A key could have come from staff.

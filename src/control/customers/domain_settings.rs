@@ -125,6 +125,10 @@ impl Caller {
         if now.recipient_check != was.recipient_check {
             self.principal.require(Permission::MailboxesChange)?;
         }
+        if now.read_waiting && !was.read_waiting && !self.speaks_for_customer() {
+            let refusal = "Only a confirmed administrator of the customer can let its waiting mail be read.";
+            return Err(ServiceError::Forbidden(refusal.into()));
+        }
         alias::check_control(&access.domain.name, &now).map_err(invalid)?;
         write_route(tx, access, &now)?;
         let text_of = |value: &Value| if value.is_null() { "none".into() } else { text_of(value) };

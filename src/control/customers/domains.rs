@@ -10,13 +10,17 @@ use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList};
 use holdfast_core::queue::tables::routes::RouteChange;
+use holdfast_tenancy::Transaction;
 use holdfast_tenancy::activity::{ActivityKind, Topic};
+use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::dns_checks::{DnsRecord, StepState};
 use holdfast_tenancy::domain::{self, Domain};
 use holdfast_tenancy::domain_status::DomainStatus;
 use holdfast_tenancy::filter::digest_zone;
 use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::life_events::LifeEvent;
+use holdfast_tenancy::notices::contacts::Contacts;
+use holdfast_tenancy::notices::notice::Notice;
 use holdfast_tenancy::redirection;
 use holdfast_tenancy::{
     CustomerId, DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp,
@@ -272,6 +276,7 @@ impl Caller {
             if let Some(owner) = owner {
                 let event = Event::customer(&owner, "Withdrew the domain").in_domain(&access.domain.name);
                 self.record(tx, ActivityKind::Change, event);
+                self.tell_of_withdrawal(tx, &owner, &access.domain.name)?;
             }
             access.domain.added_by_customer = false;
             // The domain brings its relay along.
@@ -284,6 +289,17 @@ impl Caller {
             DomainInfo { warnings, ..self.domain_info(tx, &access.domain)? }.with_version(tx, &access.domain)
         });
         Ok(assigned.await?.0)
+    }
+
+    fn tell_of_withdrawal(
+        &self,
+        tx: &mut Transaction<'_>,
+        former: &CustomerId,
+        domain: &str,
+    ) -> ServiceResult<()> {
+        let Some(customer) = Customer::load(tx, former)? else { return Ok(()) };
+        let contacts = tx.get(&Contacts::key(former))?.unwrap_or_default();
+        Notice::DomainWithdrawn(domain.into()).send(tx, &customer, &contacts, &self.service.settings().site)
     }
 
     /// Takes the steps that precede a change of `alias_of` to `main`, and returns its warnings.

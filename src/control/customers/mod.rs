@@ -27,6 +27,7 @@
 //! | `quarantine/` | lists, acts, links and digests |
 //! | `sending/` | outgoing mail: DKIM keys, DNS checks, credentials, limits, suspensions |
 //! | `logs/`, `waiting` | what became of a message; what waits, and the customer's pause |
+//! | `waiting_reader` | reading that mail during an outage; login links that are handed over |
 //! | `counts`, `usage` | a domain's mail over time; a customer's by month |
 //! | `history`, `packing_senders` | the tasks that keep activity, counts and lists of senders small |
 //! | `notices/` | contacts, and the tasks that tell them |
@@ -85,6 +86,7 @@ pub mod start;
 pub mod test_mail;
 pub mod usage;
 pub mod waiting;
+pub mod waiting_reader;
 pub mod warnings;
 
 pub use caller::Caller;

@@ -197,8 +197,8 @@ fn before_mx(max_message_bytes: u64) -> Vec<String> {
          that includes the SMTP Screen."
             .into(),
         format!(
-            "Let your server take messages of {} MiB, which is our limit with room for headers. Mail that \
-             it refuses as too large is returned.",
+            "Let your server take messages of {} MiB, which is our limit with room for headers. Otherwise \
+             it rejects large mail that we have accepted.",
             allow_rules::size_limit_mib(max_message_bytes)
         ),
     ]

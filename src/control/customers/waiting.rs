@@ -1,9 +1,10 @@
-//! The mail that waits for a domain: its list, an attempt now, and a pause for planned work.
+//! The mail that waits for a domain: its list, a new attempt, and a pause for planned work.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_base::background::BackgroundJob;
+use holdfast_core::queue::quarantine::QuarantineAct;
 use holdfast_core::queue::tables::pauses::PAUSES_MAX;
 use holdfast_core::queue::{MessageId, feature_level};
 use holdfast_core::text::counted;
@@ -59,7 +60,46 @@ pub struct NewPause {
     pub hours: u32,
 }
 
+/// The rejected mail that an act is for.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub struct RejectedQuery {
+    /// The queue id of the only message; all of the domain by default.
+    pub id: Option<String>,
+}
+
+/// The result of an act on rejected mail.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct RejectedResult {
+    /// The recipients that it has changed.
+    pub recipients: u64,
+    /// The datacenters that did not answer, and whose mail may be unchanged.
+    pub missing_datacenters: Vec<String>,
+}
+
 impl Caller {
+    /// Has rejected mail of a domain delivered again, or returned to its senders.
+    pub async fn act_on_rejected(
+        &self,
+        (customer, domain): (&str, &str),
+        query: &RejectedQuery,
+        act: QuarantineAct,
+    ) -> ServiceResult<RejectedResult> {
+        let noted = self.change(|tx| {
+            let access = self.principal.domain(tx, customer, domain, Permission::RouteChange)?;
+            access.require_owner()?;
+            let invalid = || ServiceError::invalid("id", "Pass the `id` of a waiting message.");
+            let only = query.id.as_deref().map(|id| MessageId::parse(id).ok_or_else(invalid)).transpose()?;
+            let what = only.map_or("all rejected mail".into(), |id| format!("the rejected message {id}"));
+            let how = if act == QuarantineAct::Return { "returned" } else { "delivered again" };
+            let event = access.event(format!("Had {what} {how}")).under(Topic::Quarantine);
+            Ok(((access.domain.name, only), event))
+        });
+        let (name, only) = noted.await?;
+        let (recipients, missing_datacenters) =
+            Box::pin(self.service.operations.act_on_rejected(&name, only, act)).await?;
+        Ok(RejectedResult { recipients, missing_datacenters })
+    }
+
     /// Lists the mail that waits for a domain.
     pub async fn waiting_mail(
         &self,

@@ -4,6 +4,10 @@
 //! that may relay to the MX. Any route turns that 451 into 550. If `await-restore` was in the data
 //! directory at the start, it defers both, as does an unfinished restore; `/ready` and
 //! `status --check` then fail. The file has no effect after a restore or a first route.
+//!
+//! A restored cluster lacks the changes since its backup. So until `restore --finish` it answers
+//! unknown recipients and domains with 451, lets no quarantined mail expire, and deletes no
+//! archived logs.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +15,7 @@ use holdfast_base::sync::lock;
 use holdfast_cluster::Fence;
 use holdfast_cluster::placement::Member;
 use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::restore::LOST_CHANGES;
 use holdfast_core::queue::restore_step::RestoreStep;
 use holdfast_core::queue::service_state::{StateItem, StateItems, StatePart};
 use holdfast_core::queue::tables::restore_state::{BackupId, RestoreState};
@@ -229,6 +234,31 @@ impl Operations {
         let age_ms = unix_ms().saturating_sub(taken_unix_ms);
         let in_use_prefix = Kind::Customer.key("");
         self.restore_step(RestoreStep::Begin { backup, age_ms, in_use_prefix, tags }).await
+    }
+
+    /// Lets a restored cluster refuse unknown recipients again. Returns false if it did so already.
+    ///
+    /// # Errors
+    /// As [`Operations::commit_records`].
+    pub async fn complete_restore(&self) -> Result<bool, OperationError> {
+        read_barrier(&self.cluster).await?;
+        if self.readiness.intake.awaits_restore() || lock(&self.queue).is_restoring() {
+            return Err(OperationError::Refused(
+                "no backup is wholly loaded; run `holdfast restore FILE` first".into(),
+            ));
+        }
+        if !lock(&self.queue).may_lack_changes() {
+            return Ok(false);
+        }
+        let writes = vec![RecordWrite { key: LOST_CHANGES.into(), value: None, ttl_ms: None }];
+        self.commit_records(RecordChange { writes, ..RecordChange::default() }).await.map(|_| true)
+    }
+
+    /// Words the state between a restore and `restore --finish`.
+    pub(super) fn open_restore(&self) -> Option<String> {
+        let text = "the cluster was restored, and defers unknown recipients and domains with 451; repeat the changes \
+                    since the backup, then run `holdfast restore --finish`";
+        lock(&self.queue).may_lack_changes().then(|| text.into())
     }
 
     /// Commits a step of a restore. It may be repeated after any error.

@@ -250,7 +250,9 @@ impl Operations {
             stranded,
             warnings: warnings(&members, &facts)
                 .into_iter()
+                .chain(self.open_restore())
                 .chain(self.bouncing())
+                .chain(self.kept_rejections())
                 .chain(self.unused_logins())
                 .chain(self.log_stores().failures())
                 .chain(self.fleet_drift())

@@ -84,3 +84,8 @@ impl From<NotPrimary> for OperationError {
         OperationError::NoPrimary(why.to_string())
     }
 }
+
+/// Words the failure of a thread that was to read stored mail.
+pub(crate) fn read_interrupted(why: std::io::Error) -> OperationError {
+    OperationError::Unreadable(format!("the stored mail cannot be read: {why}"))
+}

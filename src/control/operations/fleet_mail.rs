@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::ClusterNumber;
+use holdfast_core::queue::quarantine::QuarantineAct;
 use holdfast_core::queue::tables::traffic::{Counts, Day};
 use holdfast_fleet::settings::roles;
 use holdfast_storage::codec;
@@ -65,6 +66,10 @@ pub(super) enum MailCall {
     Outgoing(Selection),
     /// Asks for the count of all its messages and copies, once it can get no more.
     Remaining,
+    /// Acts on a domain's rejected mail, or on one message of it. Asks for the count of recipients.
+    Rejected { domain: String, only: Option<String>, act: QuarantineAct },
+    /// Asks for a part of the list of the waiting mail that may be read, for these names or else for all.
+    Readable { domain: String, names: Vec<String>, after: Option<String>, limit: usize },
 }
 
 /// Another cluster.
@@ -116,6 +121,12 @@ impl Operations {
     pub(super) async fn figures<T: DeserializeOwned>(&self, call: MailCall) -> (Vec<T>, Vec<String>) {
         let (answers, failures) = self.ask_partners(&call, FIGURES_TIMEOUT).await;
         (answers, failures.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// Has the other clusters carry `call` out. Returns the sum of their counts, and those that gave none.
+    pub(super) async fn work_elsewhere(&self, call: MailCall) -> (u64, Vec<String>) {
+        let (answers, failures) = self.ask_partners::<Vec<u64>>(&call, WORK_TIMEOUT).await;
+        (answers.into_iter().flatten().sum(), failures.into_iter().map(|(name, _)| name).collect())
     }
 
     /// Returns the mail that waits in the other clusters, given the `last` result.

@@ -33,6 +33,7 @@ impl Operations {
             call,
             MailCall::Waiting
                 | MailCall::ListOfDomain { .. }
+                | MailCall::Readable { .. }
                 | MailCall::Traffic(_)
                 | MailCall::Excesses
                 | MailCall::Refusals
@@ -56,9 +57,22 @@ impl Operations {
                 return Ok(Parcel::new(&day, Bytes::new()));
             }
             MailCall::ListOfDomain { domain, after, limit } => {
-                let part =
-                    self.waiting_here(&domain, after.as_deref().and_then(MessageId::parse), limit).await;
+                let after = after.as_deref().and_then(MessageId::parse);
+                let part = self.waiting_here(&domain, (after, limit), &|_, _, _| true).await;
                 return Ok(Parcel::new(&part, Bytes::new()));
+            }
+            MailCall::Readable { domain, names, after, limit } => {
+                let after = after.as_deref().and_then(MessageId::parse);
+                return Ok(Parcel::new(
+                    &self.readable_here(&domain, &names, (after, limit)).await,
+                    Bytes::new(),
+                ));
+            }
+            MailCall::Rejected { domain, only, act } => {
+                let only = only.map(|id| MessageId::parse(&id).ok_or("the id is malformed")).transpose()?;
+                counts.push(
+                    self.act_on_rejected_here(&domain, only, act).await.map_err(|why| why.to_string())?,
+                );
             }
             MailCall::Excesses => return Ok(Parcel::new(&self.untold_excesses_here(), Bytes::new())),
             MailCall::Refusals => return Ok(Parcel::new(&self.recent_refusals_here(), Bytes::new())),

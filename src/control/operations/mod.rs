@@ -29,6 +29,8 @@
 //! | `fleet_mail`, `fleet_mail_answers`, `fleet_hosts` | the other clusters' waiting mail; their addresses and settings |
 //! | `datacenters` | add, drain, take over and remove the clusters of a fleet; their status |
 //! | `steering` | the addresses that senders are given; probes and availability |
+//! | `rejected` | deliver again, or return, the mail that a domain's server has rejected |
+//! | `readable_mail`, `stored_message` | the waiting mail that a customer may read; any content |
 //! | `jobs` | the list of background jobs |
 //! | `drill` | failover drills |
 //! | `trace` | message traces |
@@ -81,7 +83,9 @@ pub(crate) mod quarantine_cells;
 pub(crate) mod quarantine_walk;
 pub mod queue;
 pub mod queue_change;
+mod readable_mail;
 pub mod records;
+mod rejected;
 pub mod route_check;
 mod route_end;
 pub mod route_survey;
@@ -91,6 +95,7 @@ pub mod settings_patch;
 pub mod shared_config;
 mod silent_ways;
 pub mod steering;
+pub(crate) mod stored_message;
 mod stranded;
 pub mod succession;
 pub mod trace;

@@ -1,18 +1,16 @@
-//! Reads quarantined items and their content, in this cell and in others.
+//! Finds the items of the quarantine's lists, in this cell and in others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_core::queue::quarantine::protection::BannedExtensions;
-use holdfast_core::queue::quarantine::{Cause, Class};
+use holdfast_core::queue::quarantine::{Cause, Class, QuarantineAct};
 use holdfast_core::queue::quarantine::{ItemId, Judged, Judgement, Position, QuarantineOwner};
 use holdfast_core::queue::{DomainSettings, Message, MessageId, Queue};
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_filter::excerpt::Excerpt;
 use holdfast_filter::policy::filtered;
 use holdfast_filter::reading::{Heading, Reading};
 use holdfast_filter::source::Source as Content;
@@ -23,13 +21,15 @@ use holdfast_tenancy::{Timestamp, View, addresses, ownership};
 use super::context::Operations;
 use super::error::OperationError;
 use super::quarantine_cells::Source;
+use super::stored_message::StoredMessage;
 
-/// A quarantined recipient about which nobody has decided, and whose time is not over.
+/// A quarantined or rejected recipient about which nobody has decided, and whose time is not over.
 #[derive(Clone)]
 pub(crate) struct Item {
     pub(crate) id: ItemId,
     pub(crate) row: Arc<Message>,
-    pub(crate) expires_at: Timestamp,
+    /// The time for which it is kept; `None` for the service's lifetime of mail.
+    kept_ms: Option<u64>,
     /// The cluster that has its content, if it is in another cell.
     pub(crate) source: Option<Source>,
 }
@@ -85,18 +85,44 @@ impl Item {
         source: Option<Source>,
     ) -> Option<Item> {
         let owner = row.envelope.judged(id.recipient).and(row.envelope.quarantine_owner(id.recipient))?;
-        let kept_ms = place::quarantine_days(queue, owner).ms();
-        let is_there = row.envelope.is_quarantined(id.recipient)
-            && age_ms < kept_ms
-            && !Decision::exists(queue, &owner.customer, id);
-        let expires_at = Timestamp(row.envelope.arrival_unix_s).plus(kept_ms / 1000);
-        is_there.then_some(Item { id, row, expires_at, source })
+        let envelope = &row.envelope;
+        let kept_ms = if envelope.listed_class(id.recipient)? == Class::Rejected {
+            let domain = envelope.recipients[usize::from(id.recipient)].address.domain();
+            queue.route(domain).and_then(|(_, entry)| entry.route.as_ref()?.lifetime_ms)
+        } else {
+            let days_ms = place::quarantine_days(queue, owner).ms();
+            let kept_ms = days_ms.max(envelope.quarantine_days_min(id.recipient).ms());
+            Some((age_ms < kept_ms).then_some(kept_ms)?)
+        };
+        let is_decided = Decision::covers(queue, &owner.customer, id, envelope.rejection_count(id.recipient));
+        (!is_decided).then_some(Item { id, row, kept_ms, source })
+    }
+
+    pub(crate) fn stored(&self) -> StoredMessage {
+        StoredMessage { row: self.row.clone(), source: self.source }
+    }
+
+    /// True if it is listed because the customer's server has rejected it.
+    pub(crate) fn is_rejected(&self) -> bool {
+        self.row.envelope.is_kept(self.id.recipient)
+    }
+
+    /// Counts how often that server has rejected it.
+    pub(crate) fn rejections(&self) -> u32 {
+        self.row.envelope.rejection_count(self.id.recipient)
+    }
+
+    /// Returns the class that lists show. Rights follow the filter's, in [`Item::judged`].
+    pub(crate) fn listed_class(&self) -> Class {
+        if self.is_rejected() { Class::Rejected } else { self.judged().class }
     }
 
     /// True if it is still quarantined as far as `queue` knows, and nobody has decided about it.
     pub(crate) fn is_open(&self, queue: &Queue) -> bool {
         match self.source {
-            Some(_) => !Decision::exists(queue, &self.quarantine_owner().customer, self.id),
+            Some(_) => {
+                !Decision::covers(queue, &self.quarantine_owner().customer, self.id, self.rejections())
+            }
             None => Item::find_here(queue, self.id).is_some(),
         }
     }
@@ -125,16 +151,8 @@ impl Item {
     }
 }
 
-pub(super) fn interrupted(why: std::io::Error) -> OperationError {
-    OperationError::Unreadable(format!("the quarantine cannot be read: {why}"))
-}
-
 fn can_hold(owner: &QuarantineOwner, domain: Option<&str>) -> bool {
     domain.is_none_or(|it| owner.domain == it || owner.domain.starts_with('.') && it.ends_with(&owner.domain))
-}
-
-fn unreadable() -> OperationError {
-    OperationError::Refused("this message cannot be read now; it may just have left the quarantine".into())
 }
 
 impl Operations {
@@ -150,12 +168,24 @@ impl Operations {
         if !lock(&self.queue).has_other_cells() {
             return Ok(Fetched::default());
         }
-        let open =
-            Vec::from_iter(ids.into_iter().filter(|id| !Decision::exists(&lock(&self.queue), customer, *id)));
-        let reads = Vec::from_iter(
-            self.by_source(&open)?.into_iter().map(|(source, ids)| self.items_at(source, ids)),
+        let mut open = Vec::new();
+        let mut released = Vec::new();
+        for id in ids {
+            match Decision::act_on(&lock(&self.queue), customer, id) {
+                None => open.push(id),
+                Some(QuarantineAct::Recover) => released.push(id),
+                Some(QuarantineAct::Discard | QuarantineAct::Return) => {}
+            }
+        }
+        let reads = |parts: Vec<(Source, Vec<ItemId>)>| {
+            Vec::from_iter(parts.into_iter().map(|(source, ids)| self.items_at(source, ids)))
+        };
+        let mut parts = try_join_all(reads(self.by_source(&open)?)).await?;
+        // A released item is back if its server has rejected it. While its cell is silent, the decision counts.
+        parts.extend(
+            join_all(reads(self.by_source(&released).unwrap_or_default())).await.into_iter().flatten(),
         );
-        Ok(Fetched(try_join_all(reads).await?.into_iter().flatten().map(|item| (item.id, item)).collect()))
+        Ok(Fetched(parts.into_iter().flatten().map(|item| (item.id, item)).collect()))
     }
 
     pub(super) async fn items_at(
@@ -169,71 +199,29 @@ impl Operations {
         Ok(ids.into_iter().filter_map(item).collect())
     }
 
-    /// Reads author and subject of each item. They are empty for a body that a node is still fetching.
+    /// Reads author and subject of each item.
     pub(crate) async fn with_headings(
         &self,
         items: Vec<Item>,
     ) -> Result<Vec<(Item, Heading)>, OperationError> {
-        let mut elsewhere = BTreeMap::<Source, Vec<MessageId>>::new();
-        for (source, item) in items.iter().filter_map(|item| Some((item.source?, item))) {
-            elsewhere.entry(source).or_default().push(item.id.message);
-        }
-        let reads = Vec::from_iter(elsewhere.into_iter().map(|(source, ids)| self.headings_at(source, ids)));
-        let fetched = BTreeMap::from_iter(try_join_all(reads).await?.into_iter().flatten());
-        let cluster = self.cluster.clone();
-        let read = move |item: Item| {
-            let start =
-                || item.row.bodies.first().and_then(|index| cluster.body(*index).ok()).unwrap_or_default();
-            let heading = match item.source {
-                Some(_) => fetched.get(&item.id.message).cloned().unwrap_or_default(),
-                None => Heading::of(&start()),
-            };
-            (item, heading)
-        };
-        holdfast_cluster::blocking(|| items.into_iter().map(read).collect()).await.map_err(interrupted)
+        let headings = self.headings_of(items.iter().map(Item::stored).collect()).await?;
+        Ok(items.into_iter().zip(headings).collect())
     }
 
-    /// Reads one of an item's pieces.
-    async fn body_of(&self, item: &Item, number: usize) -> Result<Bytes, OperationError> {
-        let cluster = self.cluster.clone();
-        let index = item.row.bodies[number];
-        let body = match item.source {
-            Some(source) => self.body_at(source, item.id.message, number).await?,
-            None => {
-                holdfast_cluster::blocking(move || cluster.body(index).ok()).await.map_err(interrupted)?
-            }
-        };
-        body.ok_or_else(unreadable)
+    /// Returns the time at which an item is erased, or returned if it was rejected.
+    pub(crate) fn end_of(&self, item: &Item) -> Timestamp {
+        let kept_ms = item.kept_ms.unwrap_or_else(|| self.delivery.config().settings.lifetimes.mail);
+        Timestamp(item.row.envelope.waiting_since_unix_s(item.id.recipient)).plus(kept_ms / 1000)
     }
 
-    /// Reads an item's stored bytes, up to the first piece that goes beyond `bytes_max`.
-    pub(crate) async fn content_of(&self, item: &Item, bytes_max: usize) -> Result<Vec<u8>, OperationError> {
-        let mut bytes = Vec::new();
-        let mut numbers = 0..item.row.bodies.len();
-        while let Some(number) = numbers.next().filter(|_| bytes.len() <= bytes_max) {
-            bytes.extend_from_slice(&self.body_of(item, number).await?);
-        }
-        Ok(bytes)
-    }
-
-    /// Reads an item as text, one piece at a time.
+    /// Reads an item as text, with the files that its domain bans.
     pub(crate) async fn reading_of(&self, item: &Item) -> Result<Reading, OperationError> {
-        let mut excerpt = Excerpt::default();
-        for number in 0..item.row.bodies.len() {
-            let body = self.body_of(item, number).await?;
-            let update = move || {
-                excerpt.update(&body);
-                excerpt
-            };
-            excerpt = holdfast_cluster::blocking(update).await.map_err(interrupted)?;
-        }
-        let mut reading =
-            holdfast_cluster::blocking(|| Reading::of_excerpt(excerpt)).await.map_err(interrupted)?;
+        let mut reading = self.text_of(&item.stored()).await?;
         if !item.has_banned_file() {
             return Ok(reading);
         }
         let content = match item.source {
-            Some(_) => Content::Whole(self.content_of(item, usize::MAX).await?.into()),
+            Some(_) => Content::Whole(self.content_of(&item.stored(), usize::MAX).await?.into()),
             None => Content::Pieces(self.cluster.clone(), item.row.bodies.clone(), item.row.size),
         };
         let own =

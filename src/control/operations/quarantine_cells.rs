@@ -18,6 +18,7 @@ use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::fleet::{Cell, ClusterNumber, ClusterState, FleetTable};
+use holdfast_core::queue::quarantine::options::Days;
 use holdfast_core::queue::quarantine::{Class, Entry, ItemId, Position, QuarantineOwner, Usage};
 use holdfast_core::queue::{Message, MessageId, Queue};
 use holdfast_filter::reading::Heading;
@@ -28,6 +29,7 @@ use holdfast_tenancy::filter::decision::Decision;
 use super::context::Operations;
 use super::error::OperationError;
 use super::fleet_call::{Parcel, Topic};
+use super::waiting::is_readable;
 
 /// Time for an answer, while somebody waits for a page.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -101,6 +103,13 @@ impl Scope {
     }
 }
 
+/// Returns a row if the panel may show it: in the quarantine's lists, or as waiting mail.
+fn shown_row(queue: &Queue, id: MessageId) -> Option<Arc<Message>> {
+    let row = queue.row(id)?;
+    let is_shown = row.listed().next().is_some() || row.pending().any(|n| is_readable(queue, &row, n));
+    is_shown.then_some(row)
+}
+
 fn is_silent(cell: Cell) -> OperationError {
     OperationError::Unreadable(format!(
         "this mail is kept in cell {cell} of our service, which does not answer now; try again shortly"
@@ -165,6 +174,7 @@ impl Operations {
             position: Position { born_ms, item },
             class,
             stored_at: LogIndex(index),
+            days_min: Days(0),
         };
         let entries = Vec::from_iter(listed.into_iter().map(entry));
         Some(Entries { rest: entries.get(ENTRIES_MAX - 1).map(|last| last.position), entries, now_ms })
@@ -298,7 +308,7 @@ impl Operations {
         // One lock for each owner or row, because Raft waits for the queue.
         let answer = move || {
             let body = |id, number: usize| {
-                let row = lock(&queue).row(id).filter(|row| row.has_quarantined())?;
+                let row = shown_row(&lock(&queue), id)?;
                 cluster.body(*row.bodies.get(number)?).ok()
             };
             match question {
@@ -323,7 +333,7 @@ impl Operations {
                 Question::Rows(ids) => {
                     let row = |id| {
                         let queue = lock(&queue);
-                        let row = queue.row(id).filter(|row| row.has_quarantined())?;
+                        let row = shown_row(&queue, id)?;
                         Some((queue.now().0.saturating_sub(row.born().0), row.row()))
                     };
                     codec::encode(&Vec::from_iter(ids.into_iter().filter_map(row)))

@@ -11,8 +11,8 @@ use holdfast_core::queue::fleet::{Cell, ClusterNumber};
 use holdfast_core::queue::quarantine::{Entry, ItemId, Position, QuarantineOwner};
 
 use super::context::Operations;
-use super::error::OperationError;
-use super::quarantine::{Item, interrupted};
+use super::error::{OperationError, read_interrupted};
+use super::quarantine::Item;
 use super::quarantine_cells::{Entries, Scope, Source};
 
 /// Entries of the index that are looked at under one lock of the queue.
@@ -232,7 +232,7 @@ impl Operations {
             None => {}
         }
         let page = lock(&self.queue).rows_of(&entries);
-        let rows = holdfast_cluster::blocking(|| page.read()).await.map_err(interrupted)?;
+        let rows = holdfast_cluster::blocking(|| page.read()).await.map_err(read_interrupted)?;
         let queue = lock(&self.queue);
         let item = |id: ItemId| match rows.binary_search_by_key(&id.message, |row| row.id) {
             Ok(at) => Item::here(&queue, id, rows[at].clone()),
@@ -261,6 +261,7 @@ fn cells_are_merged_by_age_whatever_their_clocks_say() {
             position: Position { born_ms: now_ms - age_ms, ..Position::OLDEST },
             class: Class::Spam,
             stored_at: holdfast_cluster::LogIndex(0),
+            days_min: Default::default(),
         };
         Lane { source, buffer: ages_ms.map(entry).into(), rest: None, now_ms: Some(now_ms) }
     };

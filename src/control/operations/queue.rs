@@ -199,18 +199,26 @@ impl Operations {
         (held, tried)
     }
 
-    /// Returns the queue's totals and the age of its oldest message in milliseconds.
+    /// Returns the queue's totals and the age in milliseconds of its oldest message that is not rejected.
     pub fn queue_size(&self) -> (Totals, u64) {
         let queue = lock(&self.queue);
         // An adopted message has an id in another cluster's time, and a recovered one has not waited since then.
         let mut born = None;
         for message in queue.ids(None, RECOVERED_SEEN_MAX).into_iter().filter_map(|id| queue.message(id)) {
-            let since = message.pending().map(|n| message.waiting_since(n)).min();
+            let waiting = message.pending().filter(|n| !message.envelope.is_rejected(*n));
+            let since = waiting.map(|n| message.waiting_since(n)).min();
             born = born.into_iter().chain(since).min();
             if since == Some(message.born()) {
                 break;
             }
         }
-        (queue.totals(), born.map_or(0, |born| queue.now().0.saturating_sub(born.0)))
+        // Rejected messages may hide the oldest of the others. The backlog knows its minute.
+        let in_backlog = || {
+            let oldest_s = queue.backlog().domains().filter_map(|(_, it)| it.oldest_unix_s()).min()?;
+            Some(holdfast_base::clock::unix_s().saturating_sub(oldest_s + 59) * 1000)
+        };
+        let age_ms = born.map(|born| queue.now().0.saturating_sub(born.0));
+        let hidden_ms = (queue.rejected().usage(None).items > 0).then(in_backlog).flatten();
+        (queue.totals(), age_ms.max(hidden_ms).unwrap_or(0))
     }
 }

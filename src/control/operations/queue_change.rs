@@ -50,7 +50,7 @@ pub enum QueueAction {
     Hold,
     /// Their hold ends, and they are tried.
     Release,
-    /// They are tried now, unless held.
+    /// They are tried now, unless held. That includes those that were rejected and kept.
     Retry,
     /// They are returned to their senders, with this reason.
     Bounce(Option<String>),
@@ -78,7 +78,7 @@ impl QueueAction {
         message.pending_at(domain).any(|n| match self {
             QueueAction::Hold => !message.envelope.is_on_hold(n),
             QueueAction::Release => message.envelope.is_on_hold(n),
-            QueueAction::Retry => next_hop_of(queue, message, n).is_some(),
+            QueueAction::Retry => next_hop_of(queue, message, n).is_some() || message.envelope.is_kept(n),
             QueueAction::Bounce(_) | QueueAction::Expire | QueueAction::Remove => true,
         })
     }
@@ -151,6 +151,7 @@ impl Operations {
                     delivery.return_to_senders(ids, domain, &how, by).await?
                 }
                 QueueAction::Retry => {
+                    self.retry_rejected(ids, domain).await?;
                     delivery.retry_now(ids.to_vec());
                     by.count(ids.len());
                     Affected { messages: ids.len(), in_transit: 0 }

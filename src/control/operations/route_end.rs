@@ -45,7 +45,8 @@ impl Operations {
             count => format!("{count} messages still wait"),
         };
         Err(OperationError::Refused(format!(
-            "{waiting} for {domain}. Name a mail server that takes the mail, or ask support to return it."
+            "{waiting} for {domain}. Name a mail server that takes the mail, or ask support to return it. \
+             You can return rejected mail yourself, under Waiting mail."
         )))
     }
 
@@ -73,7 +74,7 @@ impl Operations {
             return true;
         }
         // The duration of a scan would show other customers' mail.
-        if lock(&self.queue).backlog().exact_count(name) == Some(0) {
+        if lock(&self.queue).pending_count(name) == Some(0) {
             return false;
         }
         let mut pages = QueuePages::new(&self.queue);
@@ -90,7 +91,7 @@ impl Operations {
 
     /// Counts a domain's waiting mail. Avoids a scan, whose duration shows other customers' mail.
     pub(super) async fn count_waiting_here(&self, domain: &str) -> u64 {
-        let counted = lock(&self.queue).backlog().exact_count(domain);
+        let counted = lock(&self.queue).pending_count(domain);
         match counted {
             Some(count) => count,
             None => self.waiting_under_route(domain).await.len() as u64,

@@ -201,11 +201,18 @@ fn parse_sender(text: &str) -> Result<String, String> {
 }
 
 fn parse_state(text: &str) -> Result<String, String> {
-    let words = [MessageState::Active, MessageState::Deferred, MessageState::Held, MessageState::Stranded]
-        .map(MessageState::word);
+    let words = [
+        MessageState::Active,
+        MessageState::Deferred,
+        MessageState::Held,
+        MessageState::Rejected,
+        MessageState::Stranded,
+    ]
+    .map(MessageState::word);
     let word = words.into_iter().find(|word| word.eq_ignore_ascii_case(address::trim(text)));
-    word.map(String::from)
-        .ok_or_else(|| format!("`{text}` is no state; say active, deferred or held, or in a fleet stranded"))
+    word.map(String::from).ok_or_else(|| {
+        format!("`{text}` is no state; say active, deferred, held or rejected, or in a fleet stranded")
+    })
 }
 
 /// The state of a whole message, as operators see it.
@@ -217,6 +224,8 @@ pub enum MessageState {
     Deferred,
     /// A pending recipient is on hold, is paused, has no route, or waits for the fleet's lease.
     Held,
+    /// A recipient was rejected by its server, and is kept.
+    Rejected,
     /// Its home's epoch is closed, and the heir has not adopted it yet.
     Stranded,
 }
@@ -226,6 +235,7 @@ impl MessageState {
         match message.is_deferred() {
             _ if queue.is_stranded(message) => MessageState::Stranded,
             _ if is_held(queue, message) => MessageState::Held,
+            _ if message.rejected().next().is_some() => MessageState::Rejected,
             true => MessageState::Deferred,
             false => MessageState::Active,
         }
@@ -237,6 +247,7 @@ impl MessageState {
             MessageState::Active => "active",
             MessageState::Deferred => "deferred",
             MessageState::Held => "held",
+            MessageState::Rejected => "rejected",
             MessageState::Stranded => "stranded",
         }
     }

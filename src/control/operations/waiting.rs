@@ -37,6 +37,9 @@ pub struct WaitingItem {
     pub expires_at: Option<Timestamp>,
     /// The server's last reply, or our reason if it gave none; null before any attempt.
     pub last_reply: Option<String>,
+    /// True if the server has rejected it. It is not tried until somebody has it delivered again.
+    #[serde(default)]
+    pub rejected: bool,
 }
 
 /// Waiting mail in the order of its ids.
@@ -47,6 +50,24 @@ pub struct WaitingPart {
     /// The last id that was looked at, unless the queue ends there.
     pub last: Option<String>,
 }
+
+impl WaitingPart {
+    /// Joins parts that begin at the same id into one of about `limit` recipients, oldest first.
+    pub(super) fn join(parts: Vec<WaitingPart>, limit: usize) -> WaitingPart {
+        let mut last = parts.iter().filter_map(|part| part.last.clone()).min();
+        let mut items = Vec::from_iter(parts.into_iter().flat_map(|part| part.items));
+        items.sort_by(|a, b| a.id.cmp(&b.id));
+        if items.len() > limit {
+            last = last.into_iter().chain([items[limit - 1].id.clone()]).min();
+        }
+        items.retain(|item| last.as_ref().is_none_or(|last| item.id <= *last));
+        items.sort_by_key(|item| item.received_at);
+        WaitingPart { items, last }
+    }
+}
+
+/// Decides whether a list has a message's recipient of this number.
+pub(super) type Wanted<'a> = &'a (dyn Fn(&Queue, &Message, u16) -> bool + Sync);
 
 /// Returns a recipient's last reply. A server that is down is tried with one message, whose result counts for all.
 pub(super) fn last_reply(queue: &Queue, message: &Message, number: u16) -> Option<String> {
@@ -60,6 +81,25 @@ pub(super) fn last_reply(queue: &Queue, message: &Message, number: u16) -> Optio
     own.or(outage.map(|it| it.reply)).as_deref().map(sanitize)
 }
 
+/// True if `domain` lets its waiting mail be read.
+pub(crate) fn is_opted_in(queue: &Queue, domain: &str) -> bool {
+    queue.routes().get(domain).and_then(|it| it.route.as_ref()).is_some_and(|it| it.read_waiting)
+}
+
+/// True if a recipient waits for the server of a domain that has opted in.
+///
+/// The panel's own mail is left out, because its links let somebody in. So is mail that an operator holds.
+pub(crate) fn is_readable(queue: &Queue, message: &Message, number: u16) -> bool {
+    let envelope = &message.envelope;
+    let domain = envelope.recipients[usize::from(number)].address.domain();
+    envelope.is_pending(number)
+        && is_opted_in(queue, domain)
+        && envelope.outgoing().is_none()
+        && !envelope.is_from_panel()
+        && !envelope.is_on_hold(number)
+        && !queue.has_other_owner(envelope, domain)
+}
+
 impl Operations {
     /// Returns about `limit` recipients above the message `after`, and the clusters that gave no answer.
     pub async fn waiting_for(
@@ -70,32 +110,25 @@ impl Operations {
     ) -> (WaitingPart, Vec<String>) {
         let call =
             MailCall::ListOfDomain { domain: domain.into(), after: after.map(|id| id.to_string()), limit };
-        let (own, (mut parts, missing)) =
-            tokio::join!(self.waiting_here(domain, after, limit), self.figures::<WaitingPart>(call));
+        let here = self.waiting_here(domain, (after, limit), &|_, _, _| true);
+        let (own, (mut parts, missing)) = tokio::join!(here, self.figures::<WaitingPart>(call));
         parts.push(own);
-        let mut last = parts.iter().filter_map(|part| part.last.clone()).min();
-        let mut items = Vec::from_iter(parts.into_iter().flat_map(|part| part.items));
-        items.sort_by(|a, b| a.id.cmp(&b.id));
-        if items.len() > limit {
-            last = last.into_iter().chain([items[limit - 1].id.clone()]).min();
-        }
-        items.retain(|item| last.as_ref().is_none_or(|last| item.id <= *last));
-        items.sort_by_key(|item| item.received_at);
-        (WaitingPart { items, last }, missing)
+        (WaitingPart::join(parts, limit), missing)
     }
 
     /// Lists this cluster's part. It has more than `limit` recipients if more wait.
     pub(super) async fn waiting_here(
         &self,
         domain: &str,
-        after: Option<MessageId>,
-        limit: usize,
+        (after, limit): (Option<MessageId>, usize),
+        is_wanted: Wanted<'_>,
     ) -> WaitingPart {
         let deadline = clock::after(SCAN_TIME);
         let mut items = Vec::new();
         let mut pages = QueuePages::naming(&self.queue, domain).above(after);
-        let all = lock(&self.queue).backlog().exact_count(domain);
-        while all.is_none_or(|all| (items.len() as u64) < all)
+        let all = lock(&self.queue).pending_count(domain);
+        let mut seen = 0;
+        while all.is_none_or(|all| seen < all)
             && let Some(messages) = pages.next().await
         {
             // Another customer's outgoing mail is not this domain's before it comes in by the MX.
@@ -104,9 +137,13 @@ impl Operations {
                 if queue.has_other_owner(&message.envelope, domain) {
                     continue;
                 }
-                items.extend(
-                    message.pending_at(Some(domain)).map(|number| self.waiting_item(&queue, message, number)),
-                );
+                for number in message.pending_at(Some(domain)) {
+                    seen += 1;
+                    items.extend(
+                        is_wanted(&queue, message, number)
+                            .then(|| self.waiting_item(&queue, message, number)),
+                    );
+                }
                 if items.len() > limit {
                     return WaitingPart { items, last: Some(message.id.to_string()) };
                 }
@@ -118,7 +155,7 @@ impl Operations {
         WaitingPart { items, last: None }
     }
 
-    fn waiting_item(&self, queue: &Queue, message: &Message, number: u16) -> WaitingItem {
+    pub(crate) fn waiting_item(&self, queue: &Queue, message: &Message, number: u16) -> WaitingItem {
         let envelope = &message.envelope;
         let lifetimes = self.delivery.config().settings.lifetimes;
         let to = &envelope.recipients[usize::from(number)].address;
@@ -136,6 +173,7 @@ impl Operations {
                 Timestamp(clock::unix_s()).plus(lifetime_ms.saturating_sub(age_ms(queue, message)) / 1000)
             }),
             last_reply: last_reply(queue, message, number),
+            rejected: envelope.is_kept(number),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Pure. Counts the pending recipients of each domain, so that nobody must scan the queue for them.
 //!
+//! [Rejected](super::rejections) recipients are left out, because they wait for a person.
+//!
 //! Each node derives the counts from its messages. No command reads them. The checkpoints of a
 //! long queue store them, so the order of fields is part of the format.
 
@@ -27,7 +29,9 @@ fn code_of(recipient: &Recipient) -> Code {
 fn pending(message: &Message, only: Option<usize>) -> impl Iterator<Item = (usize, &Recipient)> {
     let recipients = &message.envelope.recipients;
     let numbers = only.map_or(0..recipients.len(), |only| only..only + 1);
-    numbers.map(|n| (n, &recipients[n])).filter(|(_, recipient)| recipient.state == RecipientState::Pending)
+    numbers.map(|n| (n, &recipients[n])).filter(|(n, recipient)| {
+        recipient.state == RecipientState::Pending && !message.envelope.is_rejected(*n as u16)
+    })
 }
 
 /// Counts of recipients by minute of arrival, in Unix time.
@@ -223,7 +227,7 @@ impl Backlog {
         );
         assert_eq!(
             self.recipients,
-            messages.iter().map(|message| message.pending().count() as u64).sum::<u64>()
+            messages.iter().map(|message| pending(message, None).count() as u64).sum::<u64>()
         );
     }
 }

@@ -164,9 +164,9 @@ pub enum Command {
         /// Each customer's id with its refusals, newest first.
         by_customer: Vec<(String, Vec<Refusal>)>,
     },
-    /// Takes recipients out of the quarantine. Needs [`feature_level::FILTER`].
+    /// Acts on recipients that are quarantined, or rejected and kept. Needs [`feature_level::FILTER`].
     Quarantine {
-        /// The recipients. Those that are not quarantined are skipped.
+        /// The recipients. Any others are skipped.
         items: Vec<ItemId>,
         /// Their way out.
         act: QuarantineAct,
@@ -196,7 +196,9 @@ impl Command {
     /// Returns the lowest feature level that can express the command.
     pub fn required_level(&self) -> u8 {
         let is_delayed = |outcome: &RecipientOutcome| outcome.status == DeliveryStatus::Delayed;
+        let is_kept = |outcome: &RecipientOutcome| outcome.status == DeliveryStatus::Kept;
         let own = match self {
+            Command::Settle { outcomes, .. } if outcomes.iter().any(is_kept) => feature_level::REJECTIONS,
             Command::Settle { outcomes, .. } if outcomes.iter().any(is_delayed) => feature_level::EXTENSIONS,
             Command::Accept { .. }
             | Command::Piece { .. }
@@ -220,6 +222,7 @@ impl Command {
             Command::HandOffs { .. } => feature_level::HAND_OFFS,
             Command::Settings { step } => step.required_level(),
             Command::Refusals { .. } => feature_level::SENDING,
+            Command::Quarantine { act: QuarantineAct::Return, .. } => feature_level::REJECTIONS,
             Command::Quarantine { .. } => feature_level::FILTER,
             Command::Model { .. } => feature_level::PROTECTION,
             Command::Configure { change } => {

@@ -41,6 +41,8 @@ pub enum DsnAction {
     Delivered,
     /// They have to wait.
     Delayed,
+    /// Their server has rejected them, and they wait for its administrator.
+    Kept,
 }
 
 /// A recipient that the notice is about.
@@ -175,12 +177,17 @@ pub fn compose(
 }
 
 impl DsnAction {
+    /// True if the recipients are still pending.
+    pub fn is_delay(self) -> bool {
+        matches!(self, DsnAction::Delayed | DsnAction::Kept)
+    }
+
     fn word(self) -> &'static str {
         match self {
             DsnAction::Failed => "failed",
             DsnAction::Relayed => "relayed",
             DsnAction::Delivered => "delivered",
-            DsnAction::Delayed => "delayed",
+            DsnAction::Delayed | DsnAction::Kept => "delayed",
         }
     }
 
@@ -189,6 +196,7 @@ impl DsnAction {
             DsnAction::Failed => "Undelivered Mail Returned to Sender",
             DsnAction::Relayed | DsnAction::Delivered => "Successful Mail Delivery Report",
             DsnAction::Delayed => "Delayed Mail (still being tried)",
+            DsnAction::Kept => "Delayed Mail (rejected, and kept for another attempt)",
         }
     }
 
@@ -210,6 +218,12 @@ impl DsnAction {
             DsnAction::Delayed => {
                 "Your message could not be delivered yet. You need not send it again: it\r\n\
                  waits here, and is delivered as soon as that is possible."
+            }
+            DsnAction::Kept => {
+                "Your message has not arrived, because the recipient's mail server has\r\n\
+                 rejected it. We keep it, so that the server's administrator can have it\r\n\
+                 delivered again. If nobody acts on it in time, it is returned to you.\r\n\
+                 If it is urgent, reach the recipient another way."
             }
         }
     }

@@ -36,13 +36,14 @@
 //! | 26 | cells in the roster; loans of sending limits between clusters |
 //! | 27 | records that older nodes cannot read: resellers and their people |
 //! | 28 | a former leader's open hand-offs; a keeper's watermarks, in the small tables |
+//! | 29 | rejected mail that is kept; the record by which a restore stays unfinished |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 28;
+pub const NEWEST: u8 = 29;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -118,6 +119,10 @@ pub const RESELLERS: u8 = 27;
 pub const HAND_OFFS: u8 = 28;
 /// The level from which a keeper records up to where it had all rows of a home.
 pub const WATERMARKS: u8 = HAND_OFFS;
+/// The level from which rejected mail can be kept. It comes with the tags 33, 34 and 1009 to 1011.
+pub const REJECTIONS: u8 = 29;
+/// The level from which a restored cluster takes its settings for incomplete.
+pub const OPEN_RESTORES: u8 = REJECTIONS;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -48,6 +48,7 @@ impl Queue {
         assert_eq!(self.messages.totals(), totals);
         assert_eq!(self.totals().messages, messages.iter().filter(|it| !it.is_only_quarantined()).count());
         self.messages.index().check(&messages);
+        self.messages.rejected().check(&messages);
         let mut copies = Vec::new();
         let mut by_epoch = std::collections::BTreeMap::new();
         let mut count = |message: &Message| {

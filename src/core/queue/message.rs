@@ -6,6 +6,7 @@
 //! | pending | failed | a 5yz, with a DSN to the sender in the same entry |
 //! | pending | expired | the lifetime in cluster time, with a DSN |
 //! | pending | removed | an operator |
+//! | pending | discarded | a deletion after its [rejection](super::rejections); no DSN |
 //! | quarantined | pending | a recovery |
 //! | quarantined | discarded | a deletion, its age, or its customer's removal; no DSN |
 //! | any other | none | a recipient settles once; later results for it are ignored |
@@ -31,6 +32,8 @@ use super::feature_level;
 use super::fleet::Custody;
 use super::outgoing::Outgoing;
 use super::quarantine::judgement::{Class, Judged, Judgement, QuarantineOwner};
+use super::quarantine::options::Days;
+use super::rejections::{Rejection, RejectionState};
 use super::tables::row_codec::{decode_row, encode_row, row_level};
 use super::tagged::{Tag, tagged};
 use crate::smtp::address::{Mailbox, ReversePath};
@@ -250,6 +253,12 @@ tagged! {
         1007 quarantine_owners: BTreeMap<String, QuarantineOwner>,
         /// True if the author has submitted it, so that a recipient without NOTIFY gets a delay DSN.
         1008 is_submitted: bool,
+        /// The recipients that their server has rejected, by index. Only the state machine sets it.
+        1009 rejections: BTreeMap<u16, Rejection>,
+        /// True if SPF or DKIM vouches for the sender, so that a notice to it is no backscatter.
+        1010 is_sender_verified: bool,
+        /// The days of quarantine that each recipient's domain had at acceptance.
+        1011 quarantine_days: BTreeMap<String, u16>,
     }
 }
 
@@ -409,6 +418,61 @@ impl Envelope {
         self.recipients.get(usize::from(recipient)).is_some_and(|it| it.state == RecipientState::Pending)
     }
 
+    fn rejection_state(&self, recipient: u16) -> Option<RejectionState> {
+        let rejection = self.extensions.tagged.rejections.get(&recipient)?;
+        self.is_pending(recipient).then_some(rejection.state)
+    }
+
+    /// True if a pending recipient is not tried, because its server has rejected it.
+    pub fn is_rejected(&self, recipient: u16) -> bool {
+        self.rejection_state(recipient).is_some_and(|it| it != RejectionState::Retried)
+    }
+
+    /// True if a rejected recipient waits for somebody to decide.
+    pub fn is_kept(&self, recipient: u16) -> bool {
+        self.rejection_state(recipient) == Some(RejectionState::Kept)
+    }
+
+    /// True if a rejected recipient is to be bounced.
+    pub fn is_returning(&self, recipient: u16) -> bool {
+        self.rejection_state(recipient) == Some(RejectionState::Returning)
+    }
+
+    /// Counts how often a recipient was rejected and kept.
+    pub fn rejection_count(&self, recipient: u16) -> u32 {
+        self.extensions.tagged.rejections.get(&recipient).map_or(0, |it| it.count)
+    }
+
+    /// True if the sender gets a delay DSN when this recipient is rejected and kept.
+    pub fn reports_rejection(&self, recipient: u16) -> bool {
+        let Extensions { tagged, submitter, delay_reported, .. } = &self.extensions;
+        let has_login = submitter.as_ref().is_some_and(|it| it.user.is_some());
+        self.sender.0.is_some()
+            && (tagged.is_sender_verified || tagged.is_submitted || has_login)
+            && self.dsn(recipient).notify.is_none_or(|it| it.delay)
+            && !delay_reported.contains(&recipient)
+    }
+
+    /// Returns the class under which the quarantine's lists show a recipient, if they do.
+    pub fn listed_class(&self, recipient: u16) -> Option<Class> {
+        let judged = self.judged(recipient)?;
+        if self.is_quarantined(recipient) {
+            return Some(judged.class);
+        }
+        self.is_kept(recipient).then_some(Class::Rejected)
+    }
+
+    /// Returns the days for which a quarantined recipient stays at least, whatever its domain sets later.
+    pub fn quarantine_days_min(&self, recipient: u16) -> Days {
+        let domain = self.recipients[usize::from(recipient)].address.domain();
+        Days(self.extensions.tagged.quarantine_days.get(domain).copied().unwrap_or(0))
+    }
+
+    /// True for mail that the panel has written, such as a login link or a digest.
+    pub fn is_from_panel(&self) -> bool {
+        self.extensions.guarded && self.sender.0.is_some() && self.outgoing().is_none()
+    }
+
     /// Returns the time that a recovered recipient has spent in quarantine.
     pub fn recovered_after_ms(&self, recipient: u16) -> Option<u64> {
         self.judged(recipient)?.recovered_after_ms
@@ -518,6 +582,17 @@ impl Message {
         self.unsettled().filter(|n| self.envelope.is_quarantined(*n))
     }
 
+    /// Numbers of the pending recipients that are not tried, because their server has rejected them.
+    pub fn rejected(&self) -> impl Iterator<Item = u16> + '_ {
+        self.envelope.extensions.tagged.rejections.keys().copied().filter(|n| self.envelope.is_rejected(*n))
+    }
+
+    /// Numbers of the recipients that the quarantine's lists show.
+    pub fn listed(&self) -> impl Iterator<Item = u16> + '_ {
+        let judged = self.envelope.judgement().map_or(0, |it| it.recipients.len());
+        (0..judged as u16).filter(|n| self.envelope.listed_class(*n).is_some())
+    }
+
     /// True if any recipient is in quarantine.
     pub fn has_quarantined(&self) -> bool {
         self.envelope.judgement().is_some() && self.quarantined().next().is_some()
@@ -528,10 +603,11 @@ impl Message {
         self.has_quarantined() && self.pending().next().is_none()
     }
 
-    /// True if any recipient has been settled or recovered.
+    /// True if any recipient has been settled, recovered or rejected.
     pub(super) fn is_begun(&self) -> bool {
         let mut recipients = self.envelope.recipients.iter().zip(0..);
         recipients.any(|(it, n)| it.state.is_settled() || self.envelope.recovered_after_ms(n).is_some())
+            || !self.envelope.extensions.tagged.rejections.is_empty()
     }
 
     /// Numbers of the recipients that may be scheduled.

@@ -17,6 +17,7 @@ use holdfast_cluster::{Delta, ReadError, RowSource, SnapshotChunk};
 use super::message::{Message, MessageId};
 use super::message_table::{AllMessages, MessageRows, MessageTable, Page, TABLE_KEYS, Totals};
 use super::quarantine::index::QuarantineIndex;
+use super::rejected_index::RejectedIndex;
 
 /// The first row key of the copies.
 pub(crate) const COPY_ROWS_FROM: u128 = TABLE_KEYS;
@@ -36,6 +37,7 @@ pub(crate) struct MessageStore {
     waiting: MessageTable,
     quarantined: MessageTable,
     index: QuarantineIndex,
+    rejected: RejectedIndex,
 }
 
 fn rows_from(all: &Arc<dyn RowSource>, from: u128) -> Arc<dyn RowSource> {
@@ -47,22 +49,26 @@ impl MessageStore {
     pub(crate) fn with_rows(all: &Arc<dyn RowSource>, from: u128) -> MessageStore {
         let [waiting, quarantined] =
             [from, from + QUARANTINE_OFFSET].map(|from| MessageTable::with_rows(rows_from(all, from)));
-        MessageStore { waiting, quarantined, index: QuarantineIndex::default() }
+        MessageStore { waiting, quarantined, ..MessageStore::default() }
     }
 
-    /// Loads the store from the newest checkpoint. Every row with a quarantined recipient is read.
+    /// Loads the store from the newest checkpoint. Every row with a quarantined or rejected recipient is read.
     pub(crate) fn load(
         all: Option<&Arc<dyn RowSource>>,
         from: u128,
         counts: &[u8],
     ) -> Result<MessageStore, String> {
         let mut index = QuarantineIndex::default();
-        let mut load = |from, counts| {
-            MessageTable::load(all.map(|all| rows_from(all, from)), counts, &mut |it| index.add(it, None))
+        let mut rejected = RejectedIndex::default();
+        let mut on_read = |message: &Message| {
+            index.add(message, None);
+            rejected.add(message, None);
         };
+        let mut load =
+            |from, counts| MessageTable::load(all.map(|all| rows_from(all, from)), counts, &mut on_read);
         let quarantined = load(from + QUARANTINE_OFFSET, &[][..])?;
         let waiting = load(from, counts)?;
-        Ok(MessageStore { waiting, quarantined, index })
+        Ok(MessageStore { waiting, quarantined, index, rejected })
     }
 
     /// Returns the messages that have a pending recipient.
@@ -72,6 +78,10 @@ impl MessageStore {
 
     pub(crate) fn index(&self) -> &QuarantineIndex {
         &self.index
+    }
+
+    pub(crate) fn rejected(&self) -> &RejectedIndex {
+        &self.rejected
     }
 
     /// Returns the totals of both tables.
@@ -132,6 +142,7 @@ impl MessageStore {
     /// Takes in a message that is not here yet.
     pub(crate) fn insert(&mut self, message: Message) -> Arc<Message> {
         self.index.add(&message, None);
+        self.rejected.add(&message, None);
         self.table_of(message.is_only_quarantined()).insert(message)
     }
 
@@ -144,8 +155,10 @@ impl MessageStore {
     ) -> Arc<Message> {
         let was = message.is_only_quarantined();
         self.index.remove(&message, Some(recipient));
+        self.rejected.remove(&message, Some(recipient));
         let changed = self.table_of(was).change(message, recipient, change);
         self.index.add(&changed, Some(recipient));
+        self.rejected.add(&changed, Some(recipient));
         if changed.is_only_quarantined() == was {
             return changed;
         }
@@ -156,6 +169,7 @@ impl MessageStore {
     /// Takes out a message that is here.
     pub(crate) fn remove(&mut self, message: &Message) {
         self.index.remove(message, None);
+        self.rejected.remove(message, None);
         self.table_of(message.is_only_quarantined()).remove(message);
     }
 

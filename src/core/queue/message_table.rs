@@ -63,7 +63,7 @@ pub(crate) struct MessageTable {
     totals: Totals,
     backlog: Backlog,
     by_epoch: ByEpoch,
-    /// Messages with a pending and a quarantined recipient. A start reads them despite stored counts.
+    /// Waiting messages with a quarantined or rejected recipient. A start reads them despite stored counts.
     mixed: BTreeSet<MessageId>,
     /// In memory and newer than any row.
     dirty: BTreeSet<MessageId>,
@@ -144,7 +144,8 @@ impl MessageTable {
     }
 
     fn count(&mut self, message: &Message) {
-        if message.has_quarantined() && !message.is_only_quarantined() {
+        if message.has_quarantined() && !message.is_only_quarantined() || message.rejected().next().is_some()
+        {
             self.mixed.insert(message.id);
         }
         self.totals.messages += 1;
@@ -256,7 +257,7 @@ impl MessageTable {
 
     /// The messages of the newest checkpoint. They are read only if its `counts` do not cover them.
     ///
-    /// `on_read` gets at least each one that has a quarantined recipient.
+    /// `on_read` gets at least each one that has a quarantined or rejected recipient.
     pub(crate) fn load(
         rows: Option<Arc<dyn RowSource>>,
         counts: &[u8],

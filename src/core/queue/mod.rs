@@ -9,6 +9,7 @@
 //! | `command`, `answer` | the commands and their results |
 //! | `message`, `message_store`, `message_table` | one message; all of them; their place in memory or in rows |
 //! | `quarantine` | the filter's judgement, and the recipients that it keeps back |
+//! | `rejections`, `rejected_index` | recipients that their server has rejected; those by domain |
 //! | `content` | the bytes that leave: prefix and pieces |
 //! | `outgoing` | the mark and the limits of mail that customers send |
 //! | `owners` | the customer for whom a recipient was accepted |
@@ -70,7 +71,9 @@ pub mod quoting;
 pub mod record_change;
 #[cfg(test)]
 mod record_tests;
-mod restore;
+pub mod rejected_index;
+pub mod rejections;
+pub mod restore;
 pub mod restore_step;
 #[cfg(test)]
 mod restore_tests;

@@ -60,7 +60,7 @@ impl Queue {
     /// Has the queue scanned again if `writes` change the owner of a domain whose mail may wait.
     pub(super) fn announce_owners(&mut self, writes: &[RecordWrite]) {
         let mut domains = writes.iter().filter_map(|write| write.key.strip_prefix(OWNERS));
-        if domains.any(|domain| self.backlog().exact_count(domain) != Some(0)) {
+        if domains.any(|domain| self.pending_count(domain) != Some(0)) {
             self.announce(Change::Routes(self.now()));
         }
     }

@@ -8,6 +8,7 @@
 //! | mail and its counts | untouched |
 //!
 //! Between `Begin` and `Finish` the state is partial, so no mail is taken and no setting changes.
+//! `Finish` writes the record [`LOST_CHANGES`], which only an operator deletes.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +16,7 @@ use holdfast_cluster::LogIndex;
 
 use super::answer::CommandResult;
 use super::changes::Change;
+use super::record_change::RecordWrite;
 use super::restore_step::RestoreStep;
 use super::service_state::{StateItem, StateItems, StatePart};
 use super::state::Queue;
@@ -23,7 +25,15 @@ use super::tables::routes::RouteChange;
 use super::tables::small_tables::SmallTables;
 use super::{drill_domain, feature_level};
 
+/// The key of the record which says that changes since the backup may be missing.
+pub const LOST_CHANGES: &str = "awaited/restore";
+
 impl Queue {
+    /// True from a restore until an operator says that the later changes are repeated.
+    pub fn may_lack_changes(&self) -> bool {
+        self.records().bytes() > 0 && self.records().get(LOST_CHANGES).is_some()
+    }
+
     /// Copies all replicated state but mail, as of the last applied entry.
     pub fn service_state(&self) -> StateItems {
         // Names every field, so that a new one does not compile until it is decided here.
@@ -92,6 +102,11 @@ impl Queue {
                 if (progress.backup, progress.parts) == (backup, parts) =>
             {
                 self.row_tables.restore.set(Restored(backup));
+                if self.level() >= feature_level::OPEN_RESTORES {
+                    let write =
+                        RecordWrite { key: LOST_CHANGES.into(), value: Some(b"{}".into()), ttl_ms: None };
+                    self.row_tables.records.write(at, self.tables.now, vec![write]);
+                }
                 self.announce(Change::Routes(self.tables.now));
             }
             _ => return CommandResult::Conflict,

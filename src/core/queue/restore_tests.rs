@@ -11,6 +11,7 @@ use super::fixture::{Checkpointed, World, notice, read, records_entry, restore, 
 use super::golden::assert_golden;
 use super::message::ClusterTime;
 use super::record_change::RecordChange;
+use super::restore::LOST_CHANGES;
 use super::restore_step::RestoreStep;
 use super::service_state::{StateItem, StatePart};
 use super::tables::audit::{AuditEvent, AuditRecord, RECORDS_MAX, Stage};
@@ -139,7 +140,10 @@ fn a_restore_gives_the_same_state_however_its_steps_are_repeated() {
         }
         steps[1..].iter().rev().for_each(|step| assert_eq!(node.restore(step.clone()), Done));
         assert_eq!(node.restore(steps[0].clone()), Conflict);
-        assert_eq!(node.items(), items);
+        let mut restored = node.items();
+        restored.retain(|item| !matches!(item, StateItem::Record(write) if write.key == LOST_CHANGES));
+        assert_eq!(restored, items);
+        assert!(node.queue().may_lack_changes());
         assert!(!node.queue().is_restoring() && !node.queue().is_blank());
     }
 }

@@ -65,8 +65,8 @@ settings! {
         /// Quarantines suspicious mail. Without it such mail is delivered with its class in a
         /// header field, and viruses are refused.
         18 quarantine: UsuallyOn => None,
-        /// The days after which quarantined mail is erased, from 1 to 90. A change also applies to
-        /// what is there.
+        /// The days after which quarantined mail is erased, from 1 to 90. A shorter time applies
+        /// only to new mail.
         19 quarantine_days: Days => None,
         /// The score from which mail is quarantined.
         20 quarantine_at: QuarantineAt => None,
@@ -99,6 +99,12 @@ settings! {
         /// Quarantines mail from outside that claims one of the customer's own domains without
         /// SPF or DKIM, whatever their DMARC policy says.
         32 protect_own_domains: bool => None,
+        /// Keeps the mail that the domain's server rejects, except for unknown recipients, until
+        /// somebody has it delivered again. It is returned at the end of its lifetime.
+        33 keep_rejected: bool => Some("Keep rejected mail"),
+        /// Lets a customer's people read the domain's waiting mail in the panel. Staff and resellers
+        /// never can.
+        34 read_waiting: bool => Some("Read waiting mail"),
     }
 }
 

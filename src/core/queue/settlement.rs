@@ -3,6 +3,7 @@
 use bincode::{Decode, Encode};
 
 use super::message::{Envelope, MessageId, RecipientState};
+use super::rejections::{Rejection, RejectionState};
 
 /// Result of a delivery attempt for one recipient.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -19,6 +20,8 @@ pub enum DeliveryStatus {
     Removed,
     /// Still pending, and the sender gets a delay DSN. Needs [`super::feature_level::EXTENSIONS`].
     Delayed,
+    /// Rejected permanently, and kept for another attempt. Needs [`super::feature_level::REJECTIONS`].
+    Kept,
 }
 
 /// The result for one recipient of a message.
@@ -52,19 +55,33 @@ impl RecipientOutcome {
             DeliveryStatus::Failed | DeliveryStatus::Expired => dsn.wants_failure(),
             DeliveryStatus::Delivered => dsn.wants_success(),
             DeliveryStatus::Delayed => !envelope.extensions.delay_reported.contains(&self.recipient),
+            DeliveryStatus::Kept => envelope.reports_rejection(self.recipient),
             DeliveryStatus::Deferred | DeliveryStatus::Removed => false,
         }
     }
 
-    /// Records the outcome for its recipient, which must be pending in `envelope`.
+    /// True if the outcome still counts. Results may be repeated, or come late from a deposed leader.
+    pub(super) fn applies_to(&self, envelope: &Envelope) -> bool {
+        let is_open = matches!(self.status, DeliveryStatus::Deferred | DeliveryStatus::Kept);
+        envelope.is_pending(self.recipient) && !(is_open && envelope.is_rejected(self.recipient))
+    }
+
+    /// Records the outcome for its recipient, to which it must apply.
     pub(super) fn apply_to(self, envelope: &mut Envelope) {
+        if self.status == DeliveryStatus::Kept {
+            if envelope.reports_rejection(self.recipient) {
+                envelope.extensions.delay_reported.insert(self.recipient);
+            }
+            let rejection = envelope.extensions.tagged.rejections.entry(self.recipient).or_default();
+            *rejection = Rejection { count: rejection.count.saturating_add(1), state: RejectionState::Kept };
+        }
         let recipient = &mut envelope.recipients[self.recipient as usize];
         match self.status {
             DeliveryStatus::Delivered => recipient.state = RecipientState::Delivered,
             DeliveryStatus::Failed => recipient.state = RecipientState::Failed,
             DeliveryStatus::Expired => recipient.state = RecipientState::Expired,
             DeliveryStatus::Removed => recipient.state = RecipientState::Removed,
-            DeliveryStatus::Deferred => recipient.attempts += 1,
+            DeliveryStatus::Deferred | DeliveryStatus::Kept => recipient.attempts += 1,
             DeliveryStatus::Delayed => {
                 envelope.extensions.delay_reported.insert(self.recipient);
                 return;

@@ -18,6 +18,7 @@ use super::message_store::MessageStore;
 use super::message_table::{Page, Totals};
 use super::observer::{Observer, StatePart};
 use super::quarantine::{QuarantineOwner, Usage};
+use super::rejected_index::RejectedIndex;
 use super::tables::RowTables;
 use super::tables::audit::AuditLog;
 use super::tables::greylist::{GreylistDecision, GreylistKeys};
@@ -273,6 +274,21 @@ impl Queue {
     /// Returns the pending recipients by domain.
     pub fn backlog(&self) -> &Backlog {
         self.messages.waiting().backlog()
+    }
+
+    /// Returns the own recipients that their server has rejected. The backlog lacks them.
+    pub fn rejected(&self) -> &RejectedIndex {
+        self.messages.rejected()
+    }
+
+    /// Returns the size of one domain's rejected mail in this cell, or of all.
+    pub fn rejected_usage(&self, domain: Option<&str>) -> Usage {
+        self.rejected().usage(domain) + self.copies.rejected().usage(domain)
+    }
+
+    /// Counts a domain's pending recipients, rejected or not; `None` if some may be uncounted.
+    pub fn pending_count(&self, domain: &str) -> Option<u64> {
+        Some(self.backlog().exact_count(domain)? + self.rejected().usage(Some(domain)).items)
     }
 
     /// Returns the audit log.

@@ -273,8 +273,8 @@ impl Queue {
         for outcome in outcomes {
             let number = outcome.recipient as usize;
             let Some(message) = self.messages.get(outcome.id)? else { continue };
-            // A recipient settles once. Results may be repeated, or come late from a deposed leader.
-            if !message.envelope.is_pending(outcome.recipient) {
+            // A recipient settles once.
+            if !outcome.applies_to(&message.envelope) {
                 continue;
             }
             reported = reported.or(outcome.is_reported(&message.envelope).then_some(message.id));

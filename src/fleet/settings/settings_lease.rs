@@ -195,7 +195,7 @@ impl SharedSettings {
 
     /// Answers [`SharedSettings::is_current`] for a locked `queue`, given the `lease` from before the lock.
     pub fn is_current_in(&self, queue: &Queue, lease: Option<Instant>) -> bool {
-        is_complete(queue, lease) && self.awaited(queue).is_empty()
+        is_complete(queue, lease) && self.awaited(queue).is_empty() && !queue.may_lack_changes()
     }
 
     pub(super) fn notes(&self) -> Notes {

@@ -3,6 +3,7 @@
 use holdfast_control::customers::quarantine::access::{Found, QuarantineItem};
 use holdfast_control::customers::quarantine::acts::{Acted, Choice};
 use holdfast_control::customers::quarantine::list::{QuarantineItemPage, QuarantineQuery};
+use holdfast_control::customers::waiting_reader::NOT_FOR_PROVIDERS;
 use holdfast_core::queue::quarantine::QuarantineAct;
 use holdfast_filter::reading::Reading;
 use holdfast_tenancy::Page;
@@ -39,6 +40,8 @@ enum BulkVerb {
     Recover,
     /// It is erased.
     Delete,
+    /// It goes back to its sender. Only mail of the class `rejected` can.
+    Return,
 }
 
 /// One act on several items.
@@ -61,6 +64,9 @@ pub(super) fn routes(routes: &mut Routes) {
         .describe("Gives text only, of the first MiB.");
     routes.post(&at("/{item}/recover"), "Release a message", recover).describe(ONCE);
     routes.post(&at("/{item}/delete"), "Delete a message", delete).describe(ONCE);
+    routes
+        .post(&at("/{item}/return"), "Return a rejected message", send_back)
+        .describe("Its sender gets a notice with the server's reply.");
     routes
         .post(&at("/{item}/ask"), "Ask for a message", ask)
         .describe("Mails the domain's quarantine managers, or else its administrators.");
@@ -85,7 +91,8 @@ async fn get(cx: Context, (): (), (): ()) -> ApiResult<Json<QuarantineItem>> {
 }
 
 async fn read(cx: Context, (): (), (): ()) -> ApiResult<Json<Reading>> {
-    Ok(Json(find(&cx, true).await?.1.unwrap_or_default()))
+    let (_, reading) = find(&cx, true).await?;
+    Ok(Json(reading.ok_or_else(|| ServiceError::Forbidden(NOT_FOR_PROVIDERS.into()))?))
 }
 
 async fn recover(cx: Context, with: Recovery, (): ()) -> ApiResult<Json<Acted>> {
@@ -98,13 +105,20 @@ async fn delete(cx: Context, with: Deletion, (): ()) -> ApiResult<Json<Acted>> {
     Ok(Json(cx.caller()?.act_on(cx.param("customer"), cx.param("item"), choice).await?))
 }
 
+async fn send_back(cx: Context, (): (), (): ()) -> ApiResult<Json<Acted>> {
+    Ok(Json(cx.caller()?.act_on(cx.param("customer"), cx.param("item"), QuarantineAct::Return.into()).await?))
+}
+
 async fn ask(cx: Context, (): (), (): ()) -> ApiResult<()> {
     Ok(cx.caller()?.ask_for(cx.param("customer"), cx.param("item")).await?)
 }
 
 async fn act_on_all(cx: Context, (): (), Json(bulk): Json<BulkAct>) -> ApiResult<Json<Page<Acted>>> {
-    let act =
-        if matches!(bulk.act, BulkVerb::Recover) { QuarantineAct::Recover } else { QuarantineAct::Discard };
+    let act = match bulk.act {
+        BulkVerb::Recover => QuarantineAct::Recover,
+        BulkVerb::Delete => QuarantineAct::Discard,
+        BulkVerb::Return => QuarantineAct::Return,
+    };
     Ok(Json(Page {
         items: cx.caller()?.act_on_all(cx.param("customer"), &bulk.ids, act.into()).await?,
         next: None,

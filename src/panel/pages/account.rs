@@ -25,7 +25,12 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn home(cx: Context) -> PageResult {
     let me = cx.caller()?.principal();
+    let has_waiting =
+        |customer: &str| Some(cx.caller().ok()?.readable_domains(customer).ok()?.iter().any(|it| it.1));
     let path = match (me.role, me.realm.customer()) {
+        (Role::MailboxUser, Some(customer)) if has_waiting(customer.as_str()) == Some(true) => {
+            format!("/customers/{customer}/waiting")
+        }
         (Role::MailboxUser | Role::QuarantineManager, Some(customer))
             if cx.caller()?.quarantine_overview(customer.as_str()).is_ok_and(|it| !it.domains.is_empty()) =>
         {

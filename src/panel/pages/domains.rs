@@ -18,7 +18,7 @@ pub(super) const DOMAIN: &str = "/customers/{customer}/domains/{domain}";
 /// The named settings that have forms of their own.
 const SET_APART: [&str; 3] = ["recipient_check", "control_address", "alias_of"];
 /// The customers' words for named settings, whose own texts are for operators.
-const HINTS: [(&str, &str); 3] = [
+const HINTS: [(&str, &str); 5] = [
     (
         "subaddress_delimiter",
         "Choose what your mail server uses. If ann is in your list, we then also accept mail for ann+news.",
@@ -30,6 +30,14 @@ const HINTS: [(&str, &str); 3] = [
     (
         "require_sender_tls",
         "Mail that is not encrypted goes back to its sender, and you never see it. Some printers and older systems cannot encrypt.",
+    ),
+    (
+        "keep_rejected",
+        "If your server rejects a message, for a full mailbox or a broken filter, we keep it until you have it delivered again. Mail for unknown recipients always goes back.",
+    ),
+    (
+        "read_waiting",
+        "While your server is down, mailbox users can read their own mail here, and those who may read the quarantine can read everybody's. Our staff and your reseller never can. Each reading is recorded.",
     ),
 ];
 
@@ -46,7 +54,7 @@ pub(super) fn choices_of(setting: &str) -> &'static [(&'static str, &'static str
             ("follow", "Refuse or quarantine forged mail, as its domain asks; refuses some mailing lists"),
             ("quarantine", "Quarantine forged mail, and never refuse it; recommended, and needs the filter"),
         ],
-        "require_sender_tls" => &[("true", "Yes"), ("false", "No")],
+        "require_sender_tls" | "keep_rejected" | "read_waiting" => &[("true", "Yes"), ("false", "No")],
         "filter_profile" => &[
             ("local", "Local: the scanners query no outside service"),
             ("full", "Full: they also look up senders and links in outside lists"),
@@ -102,8 +110,11 @@ pub(super) fn alias_note(cx: &Context, main: &str, page: &str) -> Markup {
 
 /// Saves the posted values of these named settings.
 pub(super) async fn save_named(cx: &Context, names: &[&str]) -> Result<(), Failure> {
-    let settings =
-        SettingsChange(names.iter().map(|name| (name.to_string(), cx.field(name).into())).collect());
+    let value = |name: &str| match cx.field(name) {
+        "true" if choices_of(name).iter().any(|it| it.0 == "true") => true.into(),
+        typed => typed.into(),
+    };
+    let settings = SettingsChange(names.iter().map(|name| (name.to_string(), value(name))).collect());
     let (customer, name) = place(cx);
     let update = DomainUpdate { settings, ..DomainUpdate::default() };
     Ok(cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await.map(drop)?)

@@ -58,7 +58,7 @@ pub(super) fn new_factor_fields(
     let account = format!("{address} ({:.40})", customer.unwrap_or("staff"));
     html! {
         p { "Scan this with an authenticator app. You will need a code from it each time you log in." }
-        (qr_code(&key.uri(&site.name, &readable(&account))))
+        (qr_code(&key.uri(&site.name, &readable(&account)), "QR code of the key below"))
         p { "Or enter this key in the app:" br; code.copy #totp-key {
             @for (at, digit) in key.base32().chars().enumerate() { @if at > 0 && at % 4 == 0 { " " } (digit) }
         } }
@@ -138,7 +138,10 @@ fn dead_invitation(error: ServiceError) -> Failure {
 }
 
 fn dead_login_link(error: ServiceError) -> Failure {
-    dead_link(error, "Ask for a new one on the login page.")
+    dead_link(
+        error,
+        "Ask for a new one on the login page. If your mail server is down, ask your administrator.",
+    )
 }
 
 async fn invitation(cx: Context) -> PageResult {
@@ -196,13 +199,13 @@ async fn accept(cx: Context) -> PageResult {
 }
 
 /// Draws a QR code, black on white in every theme: some apps read no other.
-fn qr_code(text: &str) -> Markup {
+pub(super) fn qr_code(text: &str, label: &str) -> Markup {
     let Ok(code) = QrCode::encode_text(text, QrCodeEcc::Medium) else { return html! {} };
     let side = code.size() + 2 * QUIET_ZONE;
     let modules = (0..side).flat_map(|y| (0..side).map(move |x| (x, y)));
     let dark = modules.filter(|(x, y)| code.get_module(x - QUIET_ZONE, y - QUIET_ZONE));
     html! {
-        svg.qr viewBox={ "0 0 " (side) " " (side) } role="img" aria-label="QR code of the key below"
+        svg.qr viewBox={ "0 0 " (side) " " (side) } role="img" aria-label=(label)
             shape-rendering="crispEdges" {
             rect width=(side) height=(side) fill="#fff" {}
             path fill="#000" d={ @for (x, y) in dark { "M" (x) " " (y) "h1v1h-1z" } } {}
@@ -216,6 +219,7 @@ async fn link_form(cx: Context) -> PageResult {
             p { "If this mailbox may log in, we are mailing it a link." }
             p { "It works once, for " (LINK_MINUTES) " minutes." }
             p { "No message? Look in your junk folder, or ask your administrator to allow logins." }
+            p { "If your mail server is down, this link waits too. Your administrator can give you one directly." }
             (ui::actions(ui::link_button("/login/link", "Try again")))
         };
         return Screen::new("Check your inbox", ui::card("", body)).narrow().ok();

@@ -30,6 +30,7 @@ mod start;
 mod test_mail;
 mod usage;
 mod waiting;
+mod waiting_reader;
 
 use super::routes::Routes;
 
@@ -45,6 +46,7 @@ pub(super) fn routes(routes: &mut Routes) {
     domains::routes(routes);
     overview::routes(routes);
     waiting::routes(routes);
+    waiting_reader::routes(routes);
     start::routes(routes);
     route::routes(routes);
     test_mail::routes(routes);

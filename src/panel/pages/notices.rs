@@ -41,7 +41,8 @@ async fn show(cx: Context) -> PageResult {
                     li { "Your mail has waited " (ui::duration(u64::from(notices.after_minutes) * 60)) ", or your server rejects it." }
                     li { "Once a day while that lasts, and two days before any mail expires." }
                     li { "All is well again." }
-                    li { "We will deliver from new addresses, or your account is suspended." }
+                    li { "Once a day while we keep mail that your server has rejected." }
+                    li { "We will deliver from new addresses, your account is suspended, or a domain goes to another customer." }
                 }
                 p.small.muted { "A notification names domains and counts, and never a sender or recipient." }
                 @if may_change && has_contacts { (ui::actions(cx.form(&format!("{path}/test")).button("Send a test notification"))) }
@@ -53,10 +54,15 @@ async fn show(cx: Context) -> PageResult {
 
 fn state(notices: &Notices, has_contacts: bool) -> Markup {
     html! {
-        @if !has_contacts { (ui::callout(Tone::Warn, html! { "Nobody is notified of an outage yet." })) }
+        @if !has_contacts { (ui::callout(Tone::Warn, html! { "Without a contact we write to your administrators, whose own mail may wait too." })) }
+        @for contact in &notices.bounced {
+            (ui::callout(Tone::Bad, html! { "Our mail to " (contact.address) " bounced " (ui::ago(contact.at.0)) ": " code { (contact.reply) } }))
+        }
         @for outage in &notices.outages {
             (ui::callout(Tone::Warn, html! {
-                "An outage of " (outage.domains.join(", ")) " began at " (ui::time(outage.since.0)) ". The last notification went at " (ui::time(outage.told_at.0)) "."
+                "An outage of " (outage.domains.join(", ")) " began at " (ui::time(outage.since.0)) ". "
+                @if notices.reaches_nobody { "Our notification has reached nobody. Name a contact outside your domains." }
+                @else { "The last notification went at " (ui::time(outage.told_at.0)) "." }
             }))
         }
         @if let Some(call) = &notices.last_call { @match &call.failure {

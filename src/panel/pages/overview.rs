@@ -68,7 +68,7 @@ async fn overview(cx: Context) -> PageResult {
             (ui::card("Encrypted with TLS", encryption(&counts.total)))
         }))
         @if caller.lacks_contacts(customer) {
-            p.muted { "Nobody is notified if your mail stops arriving. " a href=(realm::path(&cx, "notices")) { "Name a contact" } "." }
+            p.muted { "If your mail stops arriving, we can only write to your administrators. " a href=(realm::path(&cx, "notices")) { "Name a contact" } " outside your domains." }
         }
     };
     let screen = Screen::new(&checks.domain.display_name, body).tab("Overview");
@@ -77,10 +77,11 @@ async fn overview(cx: Context) -> PageResult {
 
 fn state(cx: &Context, checks: &DomainChecks) -> Markup {
     let mail = &checks.domain.status;
-    let actions = html! { @if mail.waiting > 0 {
+    let actions = html! { @if mail.kept().0 > 0 {
         (ui::actions(html! {
             (ui::link_button(&below(cx, "/queue"), "See what waits"))
             (waiting::retry_button(cx, mail))
+            (waiting::deliver_again_button(cx, mail))
         }))
     } };
     html! {

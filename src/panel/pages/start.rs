@@ -18,6 +18,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page(&format!("{DOMAIN}/start"), start);
     routes.form(&format!("{DOMAIN}/proof"), prove);
     routes.form(&format!("{DOMAIN}/start/filter"), choose_filter);
+    routes.form(&format!("{DOMAIN}/start/contact"), name_contact);
     routes.form(&format!("{DOMAIN}/lockdown"), confirm_lockdown);
 }
 
@@ -63,7 +64,9 @@ pub(super) async fn start(cx: Context) -> PageResult {
             } }))
         }
         @if let Some(filter) = &open_choice { (filter_choice(&cx, &filter.version)) }
-        (ui::steps(steps)) (traffic.unwrap_or_default())
+        (ui::steps(steps))
+        @if checks.domain.has_relay && cx.caller()?.lacks_contacts(customer) { (contact_form(&cx)) }
+        (traffic.unwrap_or_default())
     };
     let name = &checks.domain.display_name;
     let screen = Screen::new("Start", body).tab("Start").lead(match checks.done {
@@ -98,6 +101,29 @@ async fn choose_filter(cx: Context) -> PageResult {
     let notice = if is_on { "The filter is on." } else { "Your mail passes through unfiltered." };
     match cx.caller()?.update_filter(customer, name, &update, cx.version().as_ref()).await {
         Ok(_) => return Reply::redirect(below(&cx, "/start")).notice(notice).ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    start(cx).await
+}
+
+fn contact_form(cx: &Context) -> Markup {
+    let form = cx.form(&below(cx, "/start/contact"));
+    let fields = html! {
+        p { "If your server goes down, a warning to one of your own addresses would wait with the rest of your mail." }
+        (form.email("addresses", "An address outside your domains").hint("A private mailbox will do. A notification never names a sender or recipient."))
+        (ui::actions(ui::submit_as("save", "contact", "Save the address")))
+    };
+    ui::card("Where can we warn you?", form.post(fields))
+}
+
+async fn name_contact(cx: Context) -> PageResult {
+    let caller = cx.caller()?;
+    let (customer, name) = place(&cx);
+    caller.domain_for(customer, name, Permission::SettingsChange).await?;
+    match caller.add_contact(customer, cx.field("addresses")).await {
+        Ok(()) => {
+            return Reply::redirect(below(&cx, "/start")).notice("We will warn you at that address.").ok();
+        }
         Err(error) => cx.reject(error)?,
     }
     start(cx).await

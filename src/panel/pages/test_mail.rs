@@ -2,10 +2,12 @@
 
 use holdfast_control::customers::route::CustomerRouteState;
 use holdfast_control::customers::test_mail::{NewTestMail, TestMail, TestMailAttempt, TestMailState};
+use holdfast_core::text::counted;
 use holdfast_tenancy::unicode::readable;
 use holdfast_tenancy::{PageRequest, Permission};
 
 use super::route::{domain_page, obstacle};
+use super::waiting::deliver_again_button;
 use crate::prelude::*;
 
 /// Seconds between reloads until the first attempt, and after it.
@@ -97,7 +99,14 @@ async fn way(cx: Context) -> PageResult {
         (ui::primary_link(&domain_page(&cx, page), label))
         (ui::link_button(&domain_page(&cx, "/test-mail"), "All test mails"))
     };
-    let screen = Screen::new("Test mail", html! { (ui::steps(steps)) (ui::actions(buttons)) });
+    let status = cx.caller()?.route(cx.param("customer"), cx.param("domain")).await?.value.status;
+    let offer = html! { @if mail.state == TestMailState::Delivered && status.rejected > 0 {
+        (ui::callout(Tone::Info, html! {
+            p { "Your server takes mail. We still keep " (counted(ui::number(status.rejected), "message")) " that it has rejected." }
+            (ui::actions(deliver_again_button(&cx, &status)))
+        }))
+    } };
+    let screen = Screen::new("Test mail", html! { (offer) (ui::steps(steps)) (ui::actions(buttons)) });
     let screen = screen.lead(format!("What has happened to the mail for {}.", mail.to));
     match mail.state {
         TestMailState::Waiting => screen.refresh(REFRESH_S[usize::from(!mail.attempts.is_empty())]).ok(),

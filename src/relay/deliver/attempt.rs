@@ -41,7 +41,8 @@ impl AttemptResult {
 
     /// True if a host's reply rejected the recipient permanently.
     pub(crate) fn is_rejected_by_host(&self) -> bool {
-        self.status == DeliveryStatus::Failed && self.diagnostic.code.is_reply()
+        matches!(self.status, DeliveryStatus::Failed | DeliveryStatus::Kept)
+            && self.diagnostic.code.is_reply()
     }
 
     /// Returns the enhanced status code for the mail log and DSNs.
@@ -49,7 +50,9 @@ impl AttemptResult {
         match self.status {
             DeliveryStatus::Expired => EXPIRED.into(),
             // Some 5xx replies only defer, and mail that still waits has not failed.
-            DeliveryStatus::Delayed => format!("4{}", &self.diagnostic.status_text()[1..]),
+            DeliveryStatus::Delayed | DeliveryStatus::Kept => {
+                format!("4{}", &self.diagnostic.status_text()[1..])
+            }
             _ => self.diagnostic.status_text(),
         }
     }
@@ -108,7 +111,7 @@ pub(crate) struct RespondingHost {
 pub(crate) struct FollowUp {
     /// Recipients with a final result.
     pub(crate) finished: Vec<u16>,
-    /// The finished recipients that failed or expired.
+    /// The finished recipients that failed, expired or were kept.
     pub(crate) given_up: Vec<u16>,
     /// Deferred recipients that are sent next, one transaction per part.
     pub(crate) retry_now: Vec<Vec<u16>>,
@@ -134,7 +137,7 @@ impl FollowUp {
                         next.counts_as_attempt |= !diagnostic.code.is_host_closing();
                     }
                 },
-                DeliveryStatus::Failed | DeliveryStatus::Expired => {
+                DeliveryStatus::Failed | DeliveryStatus::Expired | DeliveryStatus::Kept => {
                     next.finished.push(*recipient);
                     next.given_up.push(*recipient);
                 }

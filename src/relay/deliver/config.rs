@@ -88,6 +88,10 @@ pub struct DeliverySettings {
     pub public_addresses: Vec<std::net::IpAddr>,
     /// The postmaster's address, also the contact in TLS reports.
     pub postmaster: String,
+    /// The setting `[quarantine] max_bytes`, which bounds the rejected mail too.
+    pub rejected_bytes_max: u64,
+    /// The setting `[storage] reserve_bytes`.
+    pub reserve_bytes: u64,
     /// True if TLS reports go to the domains that ask for them.
     pub tls_reports: bool,
     /// Age at which a connection is closed, even if more mail waits.

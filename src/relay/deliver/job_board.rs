@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | accepted in this term, not yet placed | waits, because its client may still get a 451 |
 //! | placed, or accepted in an earlier term | scheduled; held if it has no next hop |
+//! | rejected and kept | waits for a person, who has it scheduled or bounced |
 //! | scheduled | claimed by a worker or a leader action |
 //! | claimed | requeued, or released once the settler has its final result |
 //!
@@ -60,6 +61,8 @@ pub(crate) struct JobBoard {
     /// Claims outlive the term, because its workers may still wait for replies.
     claimed: Mutex<BTreeSet<(MessageId, u16)>>,
     held: Mutex<HeldMessages>,
+    /// The messages with a rejected recipient that is to be bounced.
+    returning: Mutex<BTreeSet<MessageId>>,
     /// The log index of the last request for a domain's retry that this term has followed; 0 until
     /// the term's first look.
     retried_through: AtomicU64,
@@ -114,13 +117,14 @@ impl Claims<'_> {
 
 impl JobBoard {
     pub(crate) fn new(context: Arc<DeliveryContext>, settler: Settler, dsns: Arc<DsnTracker>) -> JobBoard {
-        let (claimed, held, retried_through) = Default::default();
-        JobBoard { context, settler, dsns, claimed, held, retried_through }
+        let (claimed, held, returning, retried_through) = Default::default();
+        JobBoard { context, settler, dsns, claimed, held, returning, retried_through }
     }
 
     /// Forgets everything that the next term's scan rebuilds.
     pub(crate) fn term_ended(&self) {
         lock(&self.held).clear();
+        lock(&self.returning).clear();
         self.dsns.clear();
         self.retried_through.store(0, Ordering::Relaxed);
     }
@@ -129,6 +133,12 @@ impl JobBoard {
     pub(crate) fn held_counts(&self) -> (usize, usize) {
         let held = lock(&self.held);
         (held.all.len(), held.deferred)
+    }
+
+    /// Takes up to `max` messages that have a recipient to bounce. Scheduling one lists it again.
+    pub(crate) fn take_returning(&self, max: usize) -> Vec<MessageId> {
+        let mut all = lock(&self.returning);
+        std::iter::from_fn(|| all.pop_first()).take(max).collect()
     }
 
     pub(crate) fn lock_claims(&self) -> Claims<'_> {
@@ -407,6 +417,10 @@ impl JobBoard {
             lock(&self.held).insert(id, message.is_deferred());
         }
         for number in message.deliverable().filter(is_wanted).filter(is_free) {
+            if message.envelope.is_rejected(number) {
+                lock(&self.returning).extend(message.envelope.is_returning(number).then_some(id));
+                continue;
+            }
             let Some(next_hop) = next_hop_of(queue, message, number) else {
                 lock(&self.held).insert(id, message.is_deferred());
                 continue;

@@ -18,6 +18,7 @@ use super::hand_over::InheritedClaims;
 use super::job_board::{JobBoard, Unplaced};
 use super::leader_actions::dsn_upkeep::{drop_excess_backscatter, send_delay_notices};
 use super::leader_actions::expire::Expiry;
+use super::leader_actions::give_up::GiveUp;
 use super::leadership::Leadership;
 use super::pulse::Pulse;
 use super::results::record::Results;
@@ -131,6 +132,7 @@ impl<'a> LeaderLoop<'a> {
         let now = self.cluster_time();
         self.propose_tick(now);
         self.expiry.run(now).await;
+        GiveUp { context, jobs: self.jobs, results: self.results, term: leadership.term }.returning().await;
         send_delay_notices(context, self.results, leadership, now).await;
         drop_excess_backscatter(context, self.jobs, self.results, leadership).await;
         let mut scheduler = lock(&leadership.scheduler);

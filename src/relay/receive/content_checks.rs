@@ -5,6 +5,7 @@ use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::Envelope;
 use holdfast_core::queue::outgoing::Outgoing;
 use holdfast_core::queue::settings::DmarcAction;
+use holdfast_core::smtp::address::Mailbox;
 use holdfast_core::smtp::reply::Reply;
 use holdfast_events::mail_event::MailEvent;
 use holdfast_tenancy::sending::denial::Denial;
@@ -119,6 +120,15 @@ impl CheckedContent {
             CheckedContent::Incoming(sender) => envelope.extensions.tagged.prefix.clone_from(&sender.field),
             CheckedContent::Outgoing(submitted) => submitted.mark(envelope),
             CheckedContent::Signed(signed) => envelope.extensions.tagged.prefix.clone_from(&signed.field),
+        }
+    }
+
+    /// True if the message is known to come from the domain of its envelope's `sender`.
+    pub(super) fn vouches_for(&self, sender: &Mailbox) -> bool {
+        match self {
+            CheckedContent::Incoming(checked) => checked.findings.vouches_for(sender.domain()),
+            CheckedContent::Signed(_) => true,
+            CheckedContent::Outgoing(_) => false,
         }
     }
 

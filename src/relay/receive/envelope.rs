@@ -5,10 +5,12 @@ use holdfast_base::config::OutboundTls;
 use holdfast_core::queue::message::{Envelope, Extensions, Recipient, SUBMITTED_TAG, Submitter, TlsRequest};
 
 use super::client::Client;
+use super::content_checks::CheckedContent;
 use super::context::ListenerContext;
 use super::policy::recipient_policy::RelayRight;
 use super::received_header::MessageHeader;
 use super::transaction::{AcceptedRecipient, Transaction};
+use holdfast_core::queue::feature_level;
 
 /// Builds the envelope that is stored with a message.
 pub(super) fn envelope(
@@ -61,4 +63,28 @@ pub(super) fn envelope(
             || listener_requires_tls,
         extensions,
     }
+}
+
+/// Notes what matters if the message is kept: whether its sender may be told, and its days in quarantine.
+pub(super) fn note_for_keeping(
+    context: &ListenerContext,
+    envelope: &mut Envelope,
+    content: Option<&CheckedContent>,
+) {
+    let sender = envelope.sender.0.as_ref();
+    let is_verified = content.zip(sender).is_some_and(|(content, sender)| content.vouches_for(sender));
+    if !is_verified && envelope.judgement().is_none() {
+        return;
+    }
+    let queue = context.intake.queue();
+    if queue.level() < feature_level::REJECTIONS {
+        return;
+    }
+    let days_of = |(recipient, number): (&Recipient, u16)| {
+        let owner = envelope.quarantine_owner(number).filter(|_| envelope.is_quarantined(number))?;
+        Some((recipient.address.domain().into(), queue.quarantine_days(owner).0))
+    };
+    let days = envelope.recipients.iter().zip(0..).filter_map(days_of).collect();
+    envelope.extensions.tagged.quarantine_days = days;
+    envelope.extensions.tagged.is_sender_verified = is_verified;
 }

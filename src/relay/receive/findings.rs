@@ -78,6 +78,12 @@ impl Findings {
         }
     }
 
+    /// True if SPF passes for the envelope sender's `domain`, or that is the authenticated author's.
+    pub(super) fn vouches_for(&self, domain: &str) -> bool {
+        self.spf.as_ref().is_some_and(|it| it.verdict == Verdict::Pass && !it.is_helo)
+            || self.is_authenticated() && self.author().eq_ignore_ascii_case(domain)
+    }
+
     /// Returns the results as `config/filter/holdfast.lua` reads them.
     pub(super) fn for_scanner(&self) -> String {
         let [spf, dkim, dmarc] = self.verdicts().map(Verdict::as_str);

@@ -36,7 +36,7 @@ use super::client::{Client, SessionResult};
 use super::content_checks::{CheckedContent, ContentChecks};
 use super::context::ListenerContext;
 use super::domain_signature;
-use super::envelope::envelope;
+use super::envelope::{envelope, note_for_keeping};
 use super::filtering::{Filtered, Filtering};
 use super::framing::Framing;
 use super::intake::{AcceptOutcome, reply};
@@ -569,6 +569,7 @@ impl IncomingMessage {
         let mut envelope = envelope(context, client, &self.transaction, header, is_eight_bit);
         content.iter().for_each(|content| content.mark(&mut envelope));
         filtered.iter().for_each(|filtered| filtered.mark(&mut envelope));
+        note_for_keeping(context, &mut envelope, content.as_ref());
         let arrived_at = clock::wall();
         let began = clock::now();
         let span = tracing::debug_span!("accept", %id);

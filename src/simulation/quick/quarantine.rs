@@ -27,7 +27,7 @@ fn skip_hours(world: &mut World, hours: u64) -> Result<(), String> {
     world.go_on(10 * SECOND)
 }
 
-/// The verdict at the end shows that each recovered message arrived whole, and that no disk has the others.
+/// The verdict at the end shows that each recovered message arrived whole, though its server rejected it at first, and that no disk has the others.
 #[test]
 fn p1_quarantine_outlasts_faults_and_is_erased_after_15_days() {
     let script = |world: &mut World| {
@@ -41,6 +41,7 @@ fn p1_quarantine_outlasts_faults_and_is_erased_after_15_days() {
         clients::stop(world);
         world.heal();
         world.go_on(60 * SECOND)?;
+        assert!(lock(&world.ledger).rejections.values().any(|count| *count == 2));
         let forgotten = quarantined(world);
         skip_hours(world, 15 * 24 - 1)?;
         if forgotten[0] == 0 || quarantined(world) != [forgotten[0]; 3] {

@@ -15,8 +15,8 @@ use super::chance::Chance;
 use super::hold::Saying;
 use super::host::Host;
 use super::mail::{Copy, Ledger, Peer, number_of};
-use super::relay;
 use super::sites::{DOMAINS, addresses, is_refused};
+use super::{judged_mail, relay};
 
 /// Starts a customer's server, if it is down.
 pub fn start(host: &mut Host, address: IpAddr, seed: u64, ledger: Arc<Mutex<Ledger>>) {
@@ -92,6 +92,10 @@ async fn serve(
                 }
                 if is_refused(&recipient) {
                     say(&mut c, "550 5.1.1 no such user").await?;
+                } else if message
+                    .is_some_and(|number| judged_mail::is_rejected(&mut lock(ledger), number, &recipient))
+                {
+                    say(&mut c, "552 5.2.2 mailbox full").await?;
                 } else if defers || !is_calm && chance.below(20) == 0 {
                     say(&mut c, "450 4.2.0 not now").await?;
                 } else {

@@ -1,16 +1,19 @@
 //! Judged mail with mixed recipients, and the people who decide about it some seconds later.
 //!
-//! A recipient's name tells its fate. The ledger lists only those who must get the message.
+//! A recipient's name tells its fate. The ledger lists only those who must get the message. The
+//! server rejects most released mail once or twice, and people then have it delivered again.
 
 use std::sync::{Arc, Mutex};
 
 use holdfast_base::clock;
 use holdfast_base::sync::lock;
-use holdfast_cluster::{Bytes, Cluster, LogIndex};
+use holdfast_cluster::{Bytes, Cluster};
 use holdfast_control::operations::records::{RecordChange, RecordWrite, commit};
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::message::{Envelope, Extensions, Recipient, RecipientState};
-use holdfast_core::queue::quarantine::{Class, Judged, Judgement, Position, QuarantineAct, QuarantineOwner};
+use holdfast_core::queue::quarantine::{
+    Class, ItemId, Judged, Judgement, Position, QuarantineAct, QuarantineOwner,
+};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::receive::intake::{AcceptOutcome, Intake};
@@ -42,6 +45,16 @@ fn owner(name: &str) -> QuarantineOwner {
 
 fn address(name: &str) -> String {
     format!("{name}@{}", owner(name).domain)
+}
+
+/// True if the server rejects this attempt at a released message.
+pub(crate) fn is_rejected(ledger: &mut Ledger, number: u64, recipient: &str) -> bool {
+    let is_rejected =
+        recipient == address("wanted") && ledger.rejections.get(&number).copied().unwrap_or(0) < number % 3;
+    if is_rejected {
+        *ledger.rejections.entry(number).or_default() += 1;
+    }
+    is_rejected
 }
 
 fn envelope(number: u64, names: &[&str]) -> Envelope {
@@ -92,20 +105,24 @@ fn some_decisions(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, od
     let mut change = RecordChange::default();
     for (mailbox, act) in [("wanted", QuarantineAct::Recover), ("junk", QuarantineAct::Discard)] {
         let here = queue.newest_quarantined(&[owner(mailbox)], Some(mailbox), Position::NEWEST, 1000);
-        let number_of = |item| {
-            let row = queue.quarantined_row(item)?;
-            row.envelope.sender.0.as_ref().unwrap().local()[1..].parse::<u64>().ok()
+        let facts_of = |item: ItemId| {
+            let envelope = &queue.quarantined_row(item)?.envelope;
+            let number = envelope.sender.0.as_ref().unwrap().local()[1..].parse::<u64>().ok()?;
+            Some((number, envelope.rejection_count(item.recipient)))
         };
         let here = here.into_iter().map(|it| it.position.item);
         if queue.fleet().is_some_and(|fleet| !fleet.cell().is_first()) {
-            let shown = here.filter_map(|item| Some(((mailbox, item), number_of(item)?)));
+            let shown = here.filter_map(|item| Some(((mailbox, item), facts_of(item)?)));
             lock(ledger).in_further_cells.extend(shown);
             continue;
         }
         let elsewhere = lock(ledger).in_further_cells.clone();
         let items = here.chain(elsewhere.keys().filter(|it| it.0 == mailbox).map(|it| it.1));
-        for item in items.filter(|it| chance.below(odds) == 0 && !Decision::exists(queue, "", *it)).take(20) {
-            let Some(number) = number_of(item).or(elsewhere.get(&(mailbox, item)).copied()) else { continue };
+        let chosen = items.filter(|_| chance.below(odds) == 0);
+        let known = chosen
+            .filter_map(|item| Some((item, facts_of(item).or(elsewhere.get(&(mailbox, item)).copied())?)));
+        let open = known.filter(|(item, (_, rejections))| !Decision::covers(queue, "", *item, *rejections));
+        for (item, (number, rejections)) in open.take(20) {
             lock(ledger).undecided.remove(&(number, address(mailbox)));
             let decision = Decision {
                 block: None,
@@ -114,9 +131,10 @@ fn some_decisions(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, od
                 at: Timestamp(0),
                 domain: owner(mailbox).domain,
                 mailbox: mailbox.into(),
+                rejections,
             };
             let key = Decision::key("", item).as_str().to_string();
-            change.seen.push((key.clone(), LogIndex(0)));
+            change.seen.push((key.clone(), queue.records().version(&key)));
             change.writes.push(RecordWrite { key, value: serde_json::to_vec(&decision).ok(), ttl_ms: None });
         }
     }

@@ -124,8 +124,10 @@ pub struct Ledger {
     pub judges_mail: bool,
     /// True if nobody decides about some of it.
     pub forgets_mail: bool,
-    /// The messages of the quarantined items that further cells have shown to people, by mailbox and item.
-    pub in_further_cells: BTreeMap<(&'static str, ItemId), u64>,
+    /// The message and the rejections of each item that further cells have shown to people, by mailbox and item.
+    pub in_further_cells: BTreeMap<(&'static str, ItemId), (u64, u32)>,
+    /// How often the server has rejected each released message.
+    pub rejections: BTreeMap<u64, u64>,
     /// Quarantined recipients, by message, whom nobody has tried to recover.
     pub undecided: BTreeSet<(u64, String)>,
     /// Customers' outgoing messages, each with its credential. Nodes that start while it is set send some.
@@ -169,6 +171,7 @@ impl Ledger {
             writes_records: false,
             judges_mail: false,
             forgets_mail: false,
+            rejections: BTreeMap::new(),
             undecided: BTreeSet::new(),
             outgoing: None,
             known: BTreeSet::new(),

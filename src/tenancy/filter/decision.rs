@@ -3,6 +3,8 @@
 //! A decision commits together with the check of rights and the activity, and only if the item has
 //! none yet. It reaches every cluster with the settings. Whichever is or becomes the message's home
 //! carries it out, so no crash and no takeover undoes it.
+//!
+//! Each rejection by the customer's server makes an item new, so that it needs a new decision.
 
 use std::collections::BTreeSet;
 
@@ -45,6 +47,9 @@ pub struct Decision {
     /// The block that went with a deletion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub block: Option<Box<Block>>,
+    /// How often the item had been rejected by then.
+    #[serde(default)]
+    pub rejections: u32,
 }
 
 /// A block of a message's sender, with all that is needed to take it back.
@@ -75,6 +80,21 @@ impl Decision {
         queue.records().get(Self::key(customer, item).as_str()).is_some()
     }
 
+    /// Returns the act of the last decision about the item.
+    pub fn act_on(queue: &Queue, customer: &str, item: ItemId) -> Option<QuarantineAct> {
+        Self::read(queue, customer, item).map(|it| it.act)
+    }
+
+    /// True if somebody has decided about the item since the last of its `rejections`.
+    pub fn covers(queue: &Queue, customer: &str, item: ItemId, rejections: u32) -> bool {
+        let is_outdated = || Self::read(queue, customer, item).is_some_and(|it| it.rejections < rejections);
+        Self::exists(queue, customer, item) && (rejections == 0 || !is_outdated())
+    }
+
+    fn read(queue: &Queue, customer: &str, item: ItemId) -> Option<Decision> {
+        decode(&queue.records().get(Self::key(customer, item).as_str())?.value).ok()
+    }
+
     /// Lists a customer's decided items of other cells, if further decisions may have to displace some.
     pub fn elsewhere_if_crowded(view: &View<'_>, customer: &str) -> Vec<ItemId> {
         let all =
@@ -99,7 +119,9 @@ impl Decision {
         let old = tx.scan(prefix.as_str(), None).filter_map(|(name, _)| ItemId::parse(name));
         let done = old.filter(|item| match queue.other_cell_of(item.message) {
             Some(_) => carried_out.contains(item),
-            None => queue.quarantined_row(*item).is_none(),
+            None => queue.quarantined_row(*item).is_none_or(|row| {
+                !Self::covers(queue, customer, *item, row.envelope.rejection_count(item.recipient))
+            }),
         });
         let done = Vec::from_iter(done.take(count.saturating_sub(kept_max)));
         if count - done.len() > DECISIONS_MAX {

@@ -7,7 +7,8 @@ use super::webhook;
 use crate::customer::Customer;
 use crate::domain::Domain;
 use crate::kind::Kind;
-use crate::outbox::is_open_to_all_staff;
+use crate::outbox::{self, is_open_to_all_staff};
+use crate::undelivered::Undelivered;
 use crate::{CustomerId, Key, Prefix, ServiceError, ServiceResult, Transaction, View, input};
 
 /// Most addresses.
@@ -66,13 +67,24 @@ impl Contacts {
         u64::from(self.after_minutes) * 60
     }
 
-    /// True if nobody is told.
+    /// True if there is neither an address nor a webhook.
     pub fn is_empty(&self) -> bool {
         self.addresses.is_empty() && self.webhook.is_none()
     }
 
+    /// Chooses who gets a notice by mail: the contacts, and the administrators if no contact can be reached.
+    pub fn whom_to_tell(&self, view: &View<'_>, customer: &Customer) -> ServiceResult<Vec<Mailbox>> {
+        let mut all = self.mailboxes(view, customer)?;
+        if self.webhook.is_none() && all.iter().all(|to| Undelivered::is_failing(view.queue(), to)) {
+            let mut administrators = outbox::administrators(view, customer, "")?;
+            administrators.retain(|it| !all.contains(it));
+            all.extend(administrators);
+        }
+        Ok(all)
+    }
+
     /// Lists the addresses that may be written to now. A customer can be restricted after it named them.
-    pub(super) fn mailboxes(&self, view: &View<'_>, customer: &Customer) -> ServiceResult<Vec<Mailbox>> {
+    fn mailboxes(&self, view: &View<'_>, customer: &Customer) -> ServiceResult<Vec<Mailbox>> {
         let mut all = Vec::new();
         for to in self.addresses.iter().filter_map(|address| Mailbox::parse(address).ok()) {
             if !(customer.restricted && is_open_to_all_staff(view, &to)?) {
@@ -117,13 +129,8 @@ pub fn check_addresses(view: &View<'_>, customer: &Customer, typed: &[String]) -
 /// Deletes a customer's contacts, and all that waits for them.
 pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
     tx.delete(&Contacts::key(customer));
-    forget_outages(tx, customer);
-    forget_contacts_news(tx, customer);
-}
-
-/// Deletes a customer's outages, once nobody is told of them.
-pub fn forget_outages(tx: &mut Transaction<'_>, customer: &CustomerId) {
     tx.delete_under(&Kind::Outage.key(&format!("{customer}/")));
+    forget_contacts_news(tx, customer);
 }
 
 /// Deletes what only the contacts get: the plans that they were told, and the calls that wait.

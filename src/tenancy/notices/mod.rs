@@ -1,4 +1,4 @@
-//! Tells customers of outages and of planned addresses, by mail and by webhook.
+//! Tells customers of outages, rejected mail and planned addresses, by mail and by webhook.
 //!
 //! A notice commits with the record that says that it was given, so no leader's death loses or
 //! repeats one. Notices name domains, reasons and counts, and never a recipient.
@@ -7,10 +7,12 @@
 //! | --- | --- |
 //! | `contacts` | who is told |
 //! | `outage` | when an outage is told, and when its end |
+//! | `rejected` | when kept mail is told of, outside an outage |
 //! | `notice` | a notice, its words, and its way to each contact |
 //! | `webhook` | calls that wait, and their signature |
 
 pub mod contacts;
 pub mod notice;
 pub mod outage;
+pub mod rejected;
 pub mod webhook;

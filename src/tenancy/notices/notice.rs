@@ -3,8 +3,9 @@
 //! A mail has its times in the zone of the reader's account, or else in that of the digests. A
 //! webhook gets `type`, `timestamp` and `data`, which always has `customer` and `summary`. An
 //! outage adds `since`, `domain_count` and `domains`, each with `domain`, `state`, `waiting`,
-//! `reply`, `detail`, `remedy` and `expires_at`. Planned addresses add `addresses`, and a directory
-//! its page's `url`.
+//! `rejected`, `reply`, `detail`, `remedy` and `expires_at`. Rejected mail adds the same without
+//! `since`. Planned addresses add `addresses`, a directory its page's `url`, and a domain that has
+//! gone to another customer `domain`.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -18,12 +19,17 @@ use super::contacts::Contacts;
 use super::webhook;
 use crate::activity::{self, ActivityKind, Topic};
 use crate::customer::Customer;
-use crate::domain_status::{MailState, SUSPENDED};
+use crate::domain::Domain;
+use crate::domain_status::{DAY_FORMAT, DomainStatus, MailState, SUSPENDED, safety};
 use crate::egress::PlannedAddress;
+use crate::filter::place::quarantine_owner_of;
+use crate::filter::settings::DomainFilter;
 use crate::kind::Kind;
 use crate::site::Site;
+use crate::transaction::CustomerEvent;
 use crate::unicode::readable;
-use crate::{Actor, Event, Key, Realm, ServiceResult, Timestamp, Transaction, outbox};
+use crate::zone::Zone;
+use crate::{Actor, Event, Key, Realm, ServiceResult, Timestamp, Transaction, View, outbox};
 
 /// Most domains that a notice describes.
 const DOMAINS_MAX: usize = 20;
@@ -56,14 +62,48 @@ pub struct Report {
     pub reply: Option<String>,
     /// The recipients that wait.
     pub waiting: u64,
+    /// The recipients that the server has rejected, and whose mail is kept.
+    pub rejected: u64,
     /// The time at which the oldest mail is returned to its sender.
     pub expires_at: Option<Timestamp>,
+    /// Its day in the zone of the domain's digests.
+    #[serde(skip)]
+    expires_on: Option<String>,
+}
+
+impl Report {
+    /// Describes a claim that has this `status`.
+    pub(super) fn of(view: &View<'_>, claim: &Domain, status: DomainStatus) -> ServiceResult<Report> {
+        let (_, expires_at) = status.kept();
+        let day = |at: Timestamp| {
+            let zone = DomainFilter::load(view, &quarantine_owner_of(claim))?.digest_zone;
+            Ok(Zone::named(&zone).unwrap_or_default().format(at, DAY_FORMAT))
+        };
+        let expires_on = expires_at.map(day).transpose();
+        let DomainStatus { state, detail, remedy, reply, waiting, rejected, .. } = status;
+        let domain = claim.name.clone();
+        expires_on.map(|expires_on| Report {
+            domain,
+            state,
+            detail,
+            remedy,
+            reply,
+            waiting,
+            rejected,
+            expires_at,
+            expires_on,
+        })
+    }
 }
 
 /// Something that a customer's contacts are told.
 pub enum Notice {
     /// News of an outage that began at this time.
     Outage(News, Timestamp, Vec<Report>),
+    /// Servers that take other mail have rejected some, and we keep it.
+    Rejected(Vec<Report>),
+    /// The domain of this name has gone to another customer.
+    DomainWithdrawn(String),
     /// We will deliver from further addresses.
     Planned(Vec<PlannedAddress>),
     /// The customer is suspended, or no longer.
@@ -81,6 +121,8 @@ impl Notice {
             Notice::Outage(News::Continues, ..) => "outage.continues",
             Notice::Outage(News::Expiring, ..) => "outage.expiring",
             Notice::Outage(News::Ended, ..) => "outage.ended",
+            Notice::Rejected(_) => "mail.rejected",
+            Notice::DomainWithdrawn(_) => "domain.withdrawn",
             Notice::Planned(_) => "addresses.planned",
             Notice::Suspension(true) => "account.suspended",
             Notice::Suspension(false) => "account.resumed",
@@ -92,16 +134,17 @@ impl Notice {
     fn subject(&self) -> String {
         let (news, reports) = match self {
             Notice::Outage(news, _, reports) => (news, reports),
+            Notice::Rejected(reports) => {
+                return format!("Your server has rejected mail for {}", domain_names(reports));
+            }
+            Notice::DomainWithdrawn(name) => return format!("{} is no longer your domain", readable(name)),
             Notice::Planned(_) => return "We will deliver from new addresses".into(),
             Notice::Suspension(true) => return "Your account is suspended".into(),
             Notice::Suspension(false) => return "Your account is no longer suspended".into(),
             Notice::Directory(name, _) => return format!("The sync of \"{name}\" needs attention"),
             Notice::Test => return "Test notification".into(),
         };
-        let mut names = reports.first().map(|first| readable(&first.domain)).unwrap_or_default().to_string();
-        names.extend(
-            (reports.len() > 1).then(|| format!(" and {}", counted(reports.len() - 1, "other domain"))),
-        );
+        let names = domain_names(reports);
         let is_rejected = reports.iter().any(|it| it.state == MailState::Rejecting);
         match (news, is_rejected) {
             (News::Began | News::Continues, _) if is_uncertain(reports) => {
@@ -119,6 +162,13 @@ impl Notice {
     fn text(&self, base: &str, site: &Site) -> String {
         match self {
             Notice::Outage(news, since, reports) => outage_text(*news, *since, reports, base),
+            Notice::Rejected(reports) => rejected_text(reports, base),
+            Notice::DomainWithdrawn(name) => format!(
+                "Our staff have assigned {} to another customer. We no longer deliver its mail for you, and mail \
+                 that was waiting for you will be returned to its senders. You can still read its quarantine.\n\n\
+                 If you did not expect this, ask support at once.\n",
+                readable(name)
+            ),
             Notice::Planned(planned) => {
                 let lines = planned
                     .iter()
@@ -155,12 +205,24 @@ impl Notice {
         let subject = self.subject();
         let base = format!("{}/customers/{id}", site.url);
         let text = self.text(&base, site);
-        let own = contacts.mailboxes(tx, customer)?;
-        let reason = format!("You get this as a contact of {name}.\n{base}/notices");
-        outbox::tell(tx, &Realm::Customer(id.clone()), &own, &subject, &format!("{text}\n{reason}\n"))?;
+        let mut own = contacts.whom_to_tell(tx, customer)?;
+        // Such an address now leads to the other customer.
+        own.retain(|to| !matches!(self, Notice::DomainWithdrawn(domain) if to.domain() == domain));
+        let mut told = contacts.webhook.as_ref().map(|_| "contacts");
+        for to in &own {
+            let (role, group) = if contacts.addresses.contains(&to.to_string()) {
+                ("a contact", "contacts")
+            } else {
+                ("an administrator", "administrators")
+            };
+            let text = format!("{text}\nYou get this as {role} of {name}.\n{base}/notices\n");
+            outbox::tell(tx, &Realm::Customer(id.clone()), std::slice::from_ref(to), &subject, &text)?;
+            told = Some(group);
+        }
         if let (Notice::Outage(..), Some(reseller)) = (self, customer.reseller_id()) {
             let mut people = outbox::resellers_people(tx, customer)?;
             people.retain(|it| !own.contains(it));
+            told = told.or(people.first().map(|_| "reseller"));
             let text = format!(
                 "This notification is for your customer {name}.\n\n{text}\n\
                  Your administrator can turn these notifications off for you, under People.\n"
@@ -173,35 +235,72 @@ impl Notice {
                 &text,
             )?;
         }
-        let mut data = json!({ "customer": customer.id, "summary": subject });
-        match self {
-            Notice::Outage(_, since, reports) => {
-                data["since"] = json!(since);
-                data["domain_count"] = json!(reports.len());
-                data["domains"] = json!(reports[..reports.len().min(DOMAINS_MAX)]);
-            }
-            Notice::Planned(planned) => data["addresses"] = json!(planned),
-            Notice::Directory(_, path) => data["url"] = json!(format!("{}{path}", site.url)),
-            Notice::Suspension(_) | Notice::Test => {}
-        }
         if contacts.webhook.is_some() {
-            let body = json!({ "type": self.kind(), "timestamp": tx.now(), "data": data });
+            let body =
+                json!({ "type": self.kind(), "timestamp": tx.now(), "data": self.data(customer, site) });
             webhook::add(tx, &customer.id, body.to_string())?;
         }
-        let event = Event::customer(
-            &customer.id,
-            format!("Told the {}: {subject}", if contacts.is_empty() { "reseller" } else { "contacts" }),
-        )
-        .under(Topic::Domains);
+        let text = match told {
+            Some(group) => format!("Told the {group}: {subject}"),
+            None => format!("Found nobody to tell: {subject}"),
+        };
+        tx.effects.counted.extend(told.is_none().then_some(CustomerEvent::NobodyTold));
+        let event = Event::customer(&customer.id, text).under(Topic::Domains);
         activity::record(tx, ActivityKind::Change, &Actor::service(), None, event);
         Ok(())
     }
+
+    /// Returns the `data` of a webhook's call.
+    fn data(&self, customer: &Customer, site: &Site) -> serde_json::Value {
+        let mut data = json!({ "customer": customer.id, "summary": self.subject() });
+        if let Notice::Outage(.., reports) | Notice::Rejected(reports) = self {
+            data["domain_count"] = json!(reports.len());
+            data["domains"] = json!(reports[..reports.len().min(DOMAINS_MAX)]);
+        }
+        match self {
+            Notice::Outage(_, since, _) => data["since"] = json!(since),
+            Notice::DomainWithdrawn(name) => data["domain"] = json!(name),
+            Notice::Planned(planned) => data["addresses"] = json!(planned),
+            Notice::Directory(_, path) => data["url"] = json!(format!("{}{path}", site.url)),
+            Notice::Rejected(_) | Notice::Suspension(_) | Notice::Test => {}
+        }
+        data
+    }
+}
+
+fn domain_names(reports: &[Report]) -> String {
+    let mut names = reports.first().map(|first| readable(&first.domain)).unwrap_or_default().to_string();
+    names.extend((reports.len() > 1).then(|| format!(" and {}", counted(reports.len() - 1, "other domain"))));
+    names
+}
+
+/// Begins a notice as the domain's page begins, if we have any mail.
+fn opening(reports: &[Report]) -> String {
+    let recipients = reports.iter().map(|it| it.waiting + it.rejected).sum();
+    let first = reports.iter().filter(|it| it.expires_at.is_some()).min_by_key(|it| it.expires_at);
+    match recipients {
+        0 => String::new(),
+        _ => safety(recipients, first.and_then(|it| it.expires_on.as_deref())) + "\n\n",
+    }
+}
+
+fn rejected_text(reports: &[Report], base: &str) -> String {
+    let mut text = opening(reports)
+        + "Your mail server has rejected this mail, and we have kept it. See what the server said, and then have \
+           the mail delivered again or returned. If you do nothing, it goes back to its senders.\n";
+    for Report { domain, rejected, .. } in reports.iter().take(DOMAINS_MAX) {
+        let count = counted(thousands(*rejected), "message");
+        writeln!(text, "\n{}: {count}\n{base}/domains/{domain}/queue", readable(domain))
+            .expect("a String takes text");
+    }
+    text.extend((reports.len() > DOMAINS_MAX).then(|| format!("\nAll your domains:\n{base}/domains\n")));
+    text
 }
 
 /// True if no mail is known to be affected, as when a cell has fallen silent.
 fn is_uncertain(reports: &[Report]) -> bool {
     let is_certain = |it: &Report| matches!(it.state, MailState::Interrupted | MailState::Rejecting);
-    reports.iter().all(|it| it.waiting == 0 && !is_certain(it))
+    reports.iter().all(|it| it.waiting + it.rejected == 0 && !is_certain(it))
 }
 
 fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> String {
@@ -212,7 +311,7 @@ fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> 
         _ if is_uncertain(reports) => {
             format!("Some of your mail may have been waiting with us since {since}.\n")
         }
-        _ => format!("Your mail has not been reaching you since {since}.\n"),
+        _ => format!("{}Your mail has not been reaching you since {since}.\n", opening(reports)),
     };
     for report in reports.iter().take(DOMAINS_MAX) {
         let mut lines = vec![readable(&report.domain).to_string()];
@@ -227,6 +326,10 @@ fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> 
                 report.expires_at.map(|at| format!("The oldest mail is returned to its sender on {at}.")),
             );
         }
+        lines.extend((report.rejected > 0).then(|| {
+            let count = counted(thousands(report.rejected), "rejected message");
+            format!("We keep {count}. Press Deliver again once your server is repaired.")
+        }));
         writeln!(text, "\n{}\n{base}/domains/{}/overview", lines.join("\n"), report.domain)
             .expect("a String takes text");
     }

@@ -12,6 +12,7 @@
 //! | `store` | the state that its threads share |
 //! | `sealing`, `expiry`, `verify` | making, deleting and checking archives |
 //! | `search`, `answers` | the nodes' questions |
+//! | `changes` | the list of changes that a restore has lost |
 //! | `upkeep`, `run` | the thread for slow work; the start, and the calls to the nodes |
 //!
 //! | when | step |
@@ -33,6 +34,7 @@
 
 mod answers;
 mod archive;
+mod changes;
 mod clickhouse;
 mod compressing;
 mod disk;

@@ -24,6 +24,8 @@ use super::store::{Store, first_clear_day, now};
 /// Time for a search, and the part of it that ClickHouse gets.
 const SEARCH_TIME: Duration = Duration::from_secs(3);
 const INDEX_TIME: Duration = Duration::from_secs(2);
+/// Time for one owner's rows in an operator's task.
+const TASK_TIME: Duration = Duration::from_secs(600);
 /// Compressed size up to which one `zstd` reads several parts.
 const GROUP_BYTES: u64 = 256 << 10;
 /// Size from which a piece of rows ends with its message.
@@ -118,8 +120,15 @@ impl Store {
         Ok(Rows { recent, parts, deadline })
     }
 
+    /// Passes on all rows of `owner` from the part that has `since`.
+    pub(super) fn read_all_rows(&self, owner: &str, since: Time, each: Each<'_>) -> anyhow::Result<()> {
+        let rows = Rows { deadline: clock::after(TASK_TIME), ..self.rows(owner, since, Time(u64::MAX))? };
+        anyhow::ensure!(rows.scan(0, each)?.is_none(), "it has too many rows since then; name a later time");
+        Ok(())
+    }
+
     /// Returns the beginning of what can be searched.
-    fn horizon(&self) -> Time {
+    pub(super) fn horizon(&self) -> Time {
         Time::of_day(first_clear_day(now()).max(self.spool.live().state.first_day))
     }
 

@@ -193,6 +193,7 @@ impl Store {
         let layout = &self.layout;
         Ok(match task {
             Task::Verify => json!(self.verify()?),
+            Task::Changes(since) => json!(self.changes(*since)?),
             Task::Seal(customer) => {
                 self.catch_up()?;
                 let open_day = self.open_day();

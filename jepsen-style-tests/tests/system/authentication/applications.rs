@@ -145,6 +145,9 @@ fn kept_submitted_mail_reports_its_delay_and_its_domain_keeps_its_key() {
     }
     wait_for("the notice", TIMEOUT, || server.count() > 0);
     assert!(String::from_utf8_lossy(&server.taken()[0].octets).contains("Action: delayed"));
-    assert!(run(&nodes, "dkim show").contains("Mail from example.org is signed"));
+    // The key still signs, but this name server lacks its record.
+    wait_for("the look at DNS", TIMEOUT, || {
+        run(&nodes, "dkim show").contains("Mail from example.org gets a signature")
+    });
     assert!(run(&nodes, "trace kim@down.example").contains("signed=hf"));
 }

@@ -16,7 +16,7 @@ use jepsen_style_tests::tools::{files_contain, secret, wait_for};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::filter::assert_has;
+use crate::filter::{assert_has, with_file};
 
 const DATACENTERS: [&str; 2] = ["la", "lv"];
 const ANN: &str = "ann@acme.example";
@@ -52,6 +52,49 @@ fn refusal(fleet: &Fleet, words: &str) -> String {
 fn quarantine_at(fleet: &Fleet, at: &str, subject: &str) -> String {
     let mut client = Submitter(Client::connect(1, &fleet.nodes(at).smtp(1)).unwrap());
     client.send(STRANGER, ANN, &letter(ANN, subject, SUSPICIOUS)).unwrap()
+}
+
+#[test]
+fn p1_the_waiting_and_rejected_mail_of_any_cluster_is_read_and_delivered_again() {
+    let (fleet, _dir) = start_service();
+    let panel = fleet.panel();
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann", "bob"]);
+    panel.turn_scanner_on(&acme);
+    let api = panel.key(&panel.administrator(&acme), &[]).on(fleet.number("lv2", 1));
+    let at = |rest: &str| format!("{}{rest}", acme.domain_path);
+    ["add la2", "add lv2", "open"]
+        .iter()
+        .for_each(|step| drop(fleet.run("la", &format!("fleet {step} --cell 2"))));
+    fleet.wait_well();
+    api.patch(&at(""), json!({ "read_waiting": true, "mailbox_login": true })).assert_ok();
+    api.post(&at("/route/test-mail"), json!({ "to": "bob" })).assert_ok();
+    panel.wait_mail("bob", 0);
+    panel.server.set_refusal("RCPT TO:<ann", Some("552 5.2.2 Mailbox is full"));
+    let ids = ["la", "lv", "la2", "lv2"].map(|name| {
+        let mut client = Submitter(Client::connect(1, &fleet.nodes(name).smtp(1)).unwrap());
+        (name, client.send(STRANGER, ANN, &with_file("Results", "lab.txt", name.as_bytes())).unwrap())
+    });
+    let list = format!("{}/quarantine?class=rejected", acme.path);
+    wait_for("all rejections", PATIENCE, || {
+        api.get(&list).json()["items"].as_array().is_some_and(|it| it.len() == 4)
+    });
+    wait_for("their count", PATIENCE, || api.get(&at("")).json()["status"]["rejected"] == 4);
+    for (name, id) in &ids {
+        api.get(&at(&format!("/queue/{id}/text"))).assert_text("Results");
+        assert_eq!(api.get(&at(&format!("/queue/{id}/attachments/1"))).body, *name);
+    }
+    let ann = panel.browser();
+    ann.submit(
+        ann.open(&api.post(&at("/login-links"), json!({ "address": ANN })).string("/url")).form("Log in"),
+    );
+    assert_eq!(ann.open("/").text().matches("Your file").count(), 4);
+
+    panel.server.set_refusal("RCPT TO:<ann", None);
+    api.post(&format!("{}/quarantine/{}-0/recover", acme.path, ids[3].1), Value::Null).assert_ok();
+    panel.wait_mail(ANN, 0);
+    assert_eq!(api.post(&at("/queue/deliver-again"), Value::Null).json()["recipients"], 3);
+    fleet.wait_drained();
+    assert_eq!(panel.mails(ANN).len(), 4);
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod kills;
 mod large;
 mod marks;
 mod periods;
+mod restore;
 mod statements;
 
 pub(crate) use crate::common::log_store::*;

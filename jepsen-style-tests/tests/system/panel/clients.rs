@@ -136,6 +136,7 @@ fn first_day(generator: &str) {
         .chain([("customer", sender.id)]);
     let setup = json!({
         "sender": serde_json::Value::from_iter(ids),
+        "outage": panel.furnish_outage(),
         "generator": generator,
         "url": format!("https://{}", panel.endpoint.address(1)),
         "key": panel.api().key,

@@ -38,6 +38,8 @@ impl World {
         let acme = panel.customer("Acme", "acme.example");
         let admin = panel.administrator(&acme).browser;
         set(&panel, &acme, &server(&panel), "opportunistic").assert_ok();
+        // A wrong verdict then shows as a bounce.
+        panel.api().patch(&acme.domain_path, json!({ "keep_rejected": false })).assert_ok();
         World { panel, acme, admin, other }
     }
 

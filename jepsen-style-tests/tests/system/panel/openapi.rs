@@ -73,6 +73,7 @@ fn schemathesis_gets_no_answer_that_the_description_lacks() {
         "key": panel.api().key,
         "relay_port": panel.server_port(),
         "customers": customers,
+        "outage": panel.furnish_outage(),
         "directory": directory.settings(),
         "sso": issuer.settings(),
     });

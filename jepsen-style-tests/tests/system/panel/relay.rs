@@ -208,7 +208,8 @@ fn administrators_set_and_check_the_relay_on_any_node() {
     // A customer's change keeps the operator's options, and outdates the check.
     panel.nodes.set_route("acme.example", &["--max-connections", "2"]);
     assert_eq!(set(&panel, &acme, "typo.example", "require").assert_ok().json()["check"], Value::Null);
-    assert!(printed(&panel, &["route", "list"]).contains("max-connections 2  guarded"));
+    assert!(printed(&panel, &["route", "list"]).contains("max-connections 2"));
+    assert!(printed(&panel, &["route", "list"]).contains("  guarded"));
 
     // A claim without proof neither shows nor changes the owner's route.
     let rival = panel.unproven_customer("Rival", "acme.example", false);

@@ -29,6 +29,16 @@ pub(in crate::admin) fn text(operations: &Operations) -> String {
     if let Some(at) = choice.at.filter(|_| choice.learned.is_some()) {
         out.one("model_timestamp_seconds", "When the filter's model was learned, Unix time.", at.0);
     }
+    let help = "Whether the cluster was restored, and waits for `restore --finish`.";
+    out.one("restore_unfinished", help, queue.may_lack_changes().into());
+    let help = "Recipients that their server has rejected, and whose mail is kept.";
+    out.one("rejected_recipients", help, queue.rejected().usage(None).items);
+    let is_operators = |domain: &str| {
+        !queue.route(domain).and_then(|(_, it)| it.route.as_ref()).is_some_and(|it| it.guarded)
+    };
+    let of_operators = queue.rejected().domains().filter(|(name, _)| is_operators(name));
+    let help = "Those of them that no customer is told of, because an operator has set their route.";
+    out.one("rejected_operator_recipients", help, of_operators.map(|(_, it)| it.usage().items).sum());
     out.one("customers_suspended", "Suspended customers.", suspension::count(&queue) as u64);
     let help = "Whether the records have no room for new daily counts.";
     out.one("counts_full", help, (!counts::has_room(&view)).into());

@@ -61,6 +61,7 @@ impl Facts<'_> {
         let mut inbound = 0;
         let mut outbound = 0;
         let mut filtered = 0;
+        let mut readable = 0;
         for name in &names {
             let Some(route) =
                 self.read(|view| Ok(view.queue().routes().get(name).and_then(|it| it.route.clone())))?
@@ -72,6 +73,7 @@ impl Facts<'_> {
                 !matches!(route.tls, TlsPolicy::None | TlsPolicy::Opportunistic) || !route.pins.is_empty(),
             );
             filtered += u64::from(route.filter);
+            readable += u64::from(route.read_waiting);
             let quarantine = if route.filter && route.quarantine.0 {
                 number(route.quarantine_days.0.into(), "day|days")
             } else {
@@ -83,9 +85,11 @@ impl Facts<'_> {
                 &route.tls.word(),
                 &yes(route.filter),
                 &quarantine,
+                &yes(route.keep_rejected),
+                &yes(route.read_waiting),
             ]);
         }
-        it.answer("Domains' settings", Configured, format!("Of {}, TLS is required of senders for {inbound}, and on delivery for {outbound}. The content filter is on for {filtered}.", number(domains.total, "domain|domains")));
+        it.answer("Domains' settings", Configured, format!("Of {}, TLS is required of senders for {inbound}, and on delivery for {outbound}. The content filter is on for {filtered}. The customer's own people can read the waiting mail of {readable}.", number(domains.total, "domain|domains")));
         it.answer(
             "TLS between nodes",
             Configured,
@@ -98,7 +102,19 @@ impl Facts<'_> {
         }
         it.list("TLS sessions", &["Hop", "Trust, protocol and cipher", "Count"], sessions);
         it.list("Hops in the clear", &["Time", "Queue id", "Hop"], self.figures.cleartext.clone());
-        it.list("Domains", &["Domain", "TLS of senders", "TLS on delivery", "Filter", "Quarantine"], domains);
+        it.list(
+            "Domains",
+            &[
+                "Domain",
+                "TLS of senders",
+                "TLS on delivery",
+                "Filter",
+                "Quarantine",
+                "Keeps rejected mail",
+                "Waiting mail can be read",
+            ],
+            domains,
+        );
         it.list("Certificates", &["Node", "Setting", "Expires"], certificates);
         Ok(it)
     }

@@ -19,6 +19,7 @@ use holdfast_tenancy::domain::Domain;
 use holdfast_tenancy::{Event, Permission, ServiceResult, addresses, beginnings, input};
 
 use crate::customers::caller::Caller;
+use crate::customers::context::Service;
 use crate::operations::journals::{Purpose, Question, name_answering};
 
 impl Caller {
@@ -104,9 +105,11 @@ impl Caller {
                 .collect())
         })
     }
+}
 
+impl Service {
     /// Collects the statements about `ids`. `earlier` names the nodes that answered the round before, if any.
-    pub(super) async fn statements(
+    pub(in crate::customers) async fn statements(
         &self,
         scope: &Scope,
         ids: Vec<String>,
@@ -114,7 +117,7 @@ impl Caller {
         purpose: Purpose,
         earlier: &[AskedCluster],
     ) -> (Receipt, Vec<AskedCluster>) {
-        let operations = &self.service.operations;
+        let operations = &self.operations;
         let query = ids.first().cloned().unwrap_or_default();
         let mut inquiry = Inquiry {
             query,

@@ -461,7 +461,7 @@ impl Caller {
             let ids = Vec::from_iter(messages.keys().cloned());
             let mut tell = async |slack_ms| {
                 let since = Time(oldest.0.saturating_sub(slack_ms));
-                let asked = self.statements(scope, ids.clone(), since, Purpose::List, &clusters);
+                let asked = self.service.statements(scope, ids.clone(), since, Purpose::List, &clusters);
                 let receipt = Box::pin(stores.complete(asked, ids.clone(), since)).await.0;
                 (stories::of(&receipt), receipt)
             };

@@ -90,10 +90,14 @@ impl Service {
         let head = enter.await?.0;
         let (stored, is_awaiting, now) = self.view(|view| {
             let awaited = self.operations.shared_settings().awaited(view.queue());
-            (retention::Stored::read(view), !awaited.is_empty(), view.now())
+            (
+                retention::Stored::read(view),
+                !awaited.is_empty() || view.queue().may_lack_changes(),
+                view.now(),
+            )
         });
         let mut customers = stored.decode()?;
-        // Another datacenter may know of a legal hold.
+        // Another datacenter may know of a legal hold, or a restore may have lost one.
         if is_awaiting {
             customers.values_mut().for_each(|it| it.held_since = it.held_since.or(Some(now)));
         }

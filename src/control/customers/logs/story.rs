@@ -137,7 +137,7 @@ impl Caller {
             self.log_scope(customer, None, &format!("{verb} message {}", id.unwrap_or(MessageId(0))))?;
         let ids = vec![id.ok_or(ServiceError::NotFound)?.to_string()];
         let mut stores = StoreSearch::new(&self.service.operations, &scope);
-        let asked = self.statements(&scope, ids.clone(), Time(0), Purpose::Story, &[]);
+        let asked = self.service.statements(&scope, ids.clone(), Time(0), Purpose::Story, &[]);
         let (receipt, clusters) = Box::pin(stores.complete(asked, ids, Time(0))).await;
         let mut story = stories::of(&receipt)
             .pop()
@@ -168,8 +168,10 @@ impl Caller {
     pub async fn log_receipt(&self, customer: &str, id: &str) -> ServiceResult<Receipt> {
         let (story, scope, mut expected) = self.find_story(customer, id, "Downloaded the receipt of").await?;
         for _ in 0..SIGNING_ROUNDS_MAX {
-            let (receipt, clusters) =
-                self.statements(&scope, vec![story.id.clone()], Time(0), Purpose::Receipt, &expected).await;
+            let (receipt, clusters) = self
+                .service
+                .statements(&scope, vec![story.id.clone()], Time(0), Purpose::Receipt, &expected)
+                .await;
             if clusters == expected {
                 let is_known = stories::of(&receipt).iter().any(|it| !it.recipients.is_empty());
                 let gone = "A receipt is signed by the nodes that handled the message, and none that answers has its records any more.";

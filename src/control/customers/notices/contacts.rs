@@ -1,5 +1,6 @@
 //! Reads and changes a customer's contacts, and sends them a test.
 
+use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::activity::{ActivityKind, Topic};
 use holdfast_tenancy::allowance::{Allowance, Renewal};
 use holdfast_tenancy::customer::Customer;
@@ -7,6 +8,7 @@ use holdfast_tenancy::notices::contacts::{self, Contacts, MINUTES_MAX, Webhook};
 use holdfast_tenancy::notices::notice::Notice;
 use holdfast_tenancy::notices::outage::Outage;
 use holdfast_tenancy::notices::webhook::{self, LastCall};
+use holdfast_tenancy::undelivered::Undelivered;
 use holdfast_tenancy::{
     CustomerId, Event, Permission, ServiceError, ServiceResult, Timestamp, Transaction, Version, Versioned,
     View,
@@ -35,6 +37,21 @@ pub struct Notices {
     pub last_call: Option<LastCall>,
     /// The outages that were told, and have not ended.
     pub outages: Vec<OpenOutage>,
+    /// The addresses at which our last mail has bounced.
+    pub bounced: Vec<BouncedContact>,
+    /// True if there is no webhook, and no contact or administrator whom our mail reaches.
+    pub reaches_nobody: bool,
+}
+
+/// An address that our mail does not reach.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct BouncedContact {
+    /// The address.
+    pub address: String,
+    /// The time of the bounce.
+    pub at: Timestamp,
+    /// Its server's reply.
+    pub reply: String,
 }
 
 /// An outage that the contacts were told of.
@@ -99,7 +116,16 @@ impl Caller {
         let url = |it: &Webhook| {
             if self.principal.has(Permission::SettingsChange) { it.url.clone() } else { origin(&it.url) }
         };
+        let bounced = |to: &Mailbox| {
+            let last = Undelivered::of(view.queue(), to).filter(|it| it.is_failing)?;
+            Some(BouncedContact { address: to.to_string(), at: last.at, reply: last.reply })
+        };
+        let readers =
+            contacts.whom_to_tell(view, &Customer::load(view, customer)?.ok_or(ServiceError::NotFound)?)?;
+        let bounced = Vec::from_iter(readers.iter().filter_map(bounced));
         let value = Notices {
+            reaches_nobody: contacts.webhook.is_none() && bounced.len() == readers.len(),
+            bounced,
             addresses: contacts.addresses.clone(),
             webhook: contacts.webhook.as_ref().map(url),
             after_minutes: contacts.after_minutes,
@@ -152,9 +178,6 @@ impl Caller {
             if new.is_empty() {
                 tx.delete(&Contacts::key(id));
                 contacts::forget_contacts_news(tx, id);
-                if customer.reseller.is_none() {
-                    contacts::forget_outages(tx, id);
-                }
             } else if new.webhook.as_ref().map(|it| &it.url) != old.webhook.as_ref().map(|it| &it.url) {
                 webhook::forget(tx, id);
             }
@@ -210,6 +233,18 @@ impl Caller {
         new.is_by_unmarked_staff =
             !new.is_empty() && (old.is_by_unmarked_staff || new != *old && actor.is_unmarked_provider());
         Ok(new)
+    }
+
+    /// Adds an address to a customer's contacts.
+    pub async fn add_contact(&self, customer: &str, address: &str) -> ServiceResult<()> {
+        let (mut addresses, version) = self.read(|view| {
+            let contacts =
+                load(view, &self.principal.customer(view, customer, Permission::SettingsChange)?.id)?;
+            Ok((contacts.addresses.clone(), view.version(&contacts)?))
+        })?;
+        addresses.push(address.into());
+        let update = NoticesUpdate { addresses: Some(addresses), ..NoticesUpdate::default() };
+        self.update_notices(customer, &update, Some(&version)).await.map(drop)
     }
 
     /// Sends a test notice to all contacts.

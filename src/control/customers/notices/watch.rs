@@ -12,8 +12,7 @@ use holdfast_tenancy::domain_status::Faults;
 use holdfast_tenancy::kind::Kind;
 use holdfast_tenancy::notices::contacts::Contacts;
 use holdfast_tenancy::notices::outage::{self, Sighting};
-use holdfast_tenancy::notices::{notice, webhook};
-use holdfast_tenancy::reseller::Reseller;
+use holdfast_tenancy::notices::{notice, rejected, webhook};
 use holdfast_tenancy::{CustomerId, ServiceResult, View};
 
 use crate::customers::context::Service;
@@ -29,20 +28,16 @@ fn customers_due(view: &View<'_>, seen: &mut SeenChanges, faults: Faults) -> Vec
     let changed = view.changed(seen, &[Kind::Contacts, Kind::Egress]);
     // Only the names of contacts are customers' ids. A change of our addresses concerns all.
     let changed = changed.filter(|names| names.iter().all(|name| view.has(&Contacts::prefix().key(name))));
-    match changed.zip(outage::suspected_customers(view, faults)) {
-        Some((changed, suspected)) => changed.into_iter().chain(suspected).collect(),
-        None => {
-            let resold = Reseller::all_customers(view).into_iter().map(|id| id.to_string());
-            view.names(&Contacts::prefix()).into_iter().chain(resold).collect()
-        }
-    }
+    let Some(suspected) = outage::suspected_customers(view, faults) else {
+        return Customer::all_ids(view).iter().map(ToString::to_string).collect();
+    };
+    let changed = changed.unwrap_or_else(|| view.names(&Contacts::prefix()));
+    changed.into_iter().chain(suspected).chain(rejected::customers_due(view)).collect()
 }
 
-/// Reads a customer and its contacts, if it has any or a reseller.
-fn with_somebody_to_tell(view: &View<'_>, id: &CustomerId) -> ServiceResult<Option<(Customer, Contacts)>> {
+fn with_contacts(view: &View<'_>, id: &CustomerId) -> ServiceResult<Option<(Customer, Contacts)>> {
     let contacts = view.get(&Contacts::key(id))?.unwrap_or_default();
-    let customer = Customer::load(view, id)?.filter(|it| it.reseller.is_some() || !contacts.is_empty());
-    Ok(customer.map(|it| (it, contacts)))
+    Ok(Customer::load(view, id)?.map(|it| (it, contacts)))
 }
 
 impl Service {
@@ -56,9 +51,8 @@ impl Service {
                 seen = SeenChanges::default();
                 continue;
             }
-            let has_nobody =
-                |view: &View<'_>| view.is_empty(&Contacts::prefix()) && view.is_empty(&Reseller::prefix());
-            if self.view(has_nobody) || self.catch_up().await.is_err() {
+            if self.view(|view| view.is_empty(&Customer::index(None, true))) || self.catch_up().await.is_err()
+            {
                 continue;
             }
             let faults = self.faults();
@@ -76,7 +70,7 @@ impl Service {
     }
 
     async fn look_after(&self, id: &CustomerId) -> ServiceResult<()> {
-        let Some((_, contacts)) = self.read(|view| with_somebody_to_tell(view, id))? else { return Ok(()) };
+        let Some((_, contacts)) = self.read(|view| with_contacts(view, id))? else { return Ok(()) };
         let settings = self.settings();
         let faults = self.faults();
         let mut sightings = Vec::new();
@@ -85,10 +79,11 @@ impl Service {
             sightings.extend(self.read(|view| Sighting::of(view, id, &name, contacts.wait_s(), faults))?);
         }
         let followed = self.commit(|tx| {
-            let Some((customer, contacts)) = with_somebody_to_tell(tx, id)? else {
+            let Some((customer, contacts)) = with_contacts(tx, id)? else {
                 return Ok(());
             };
             outage::follow(tx, (&customer, &contacts), &sightings, &settings.site)?;
+            rejected::follow(tx, (&customer, &contacts), faults, &settings.site)?;
             notice::tell_of_plans(tx, &customer, &contacts, &settings.site)
         });
         followed.await.map(drop)

@@ -6,9 +6,13 @@
 //! | a file that the domain bans | must ask | deletes | recovers |
 //! | `spoofed`, `impersonation` | must ask | recovers | recovers |
 //! | any other | as the mailbox's rights say | recovers | recovers |
+//!
+//! Mail that the customer's server has rejected keeps the rights of the class that the filter gave
+//! it. All but a mailbox's user can also return it to its sender.
 
 use holdfast_core::queue::quarantine::{Cause, Class, ItemId, QuarantineAct, Score, Unchecked};
 use holdfast_core::queue::tables::mailboxes;
+use holdfast_events::maillog::sanitize;
 use holdfast_filter::reading::{Heading, one_line};
 use holdfast_tenancy::activity::Topic;
 use holdfast_tenancy::customer::Customer;
@@ -44,8 +48,11 @@ pub struct QuarantineItem {
     pub authenticated: bool,
     /// The subject, as one line of up to 200 characters.
     pub subject: String,
-    /// The reason for the quarantine.
+    /// The reason for the quarantine. It is `rejected` for mail that the domain's server did not take.
     pub class: Class,
+    /// That server's reply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reply: Option<String>,
     /// That reason in plain words, if one of our own checks has found something.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<&'static str>,
@@ -59,7 +66,7 @@ pub struct QuarantineItem {
     pub size: u64,
     /// The time of its arrival.
     pub received_at: Timestamp,
-    /// The time from which it is erased.
+    /// The time from which it is erased, or returned to its sender if it is `rejected`.
     pub expires_at: Timestamp,
     /// The time at which somebody requested its release.
     pub asked_at: Option<Timestamp>,
@@ -87,6 +94,8 @@ pub struct Choices {
     pub block: bool,
     /// Report it.
     pub report: bool,
+    /// Return it to its sender.
+    pub send_back: bool,
 }
 
 /// What a caller finds under an item's id.
@@ -101,8 +110,26 @@ pub enum Found<T> {
 
 /// Words a decision for somebody who comes after it.
 pub fn decided(decision: &Decision) -> String {
-    let act = if decision.act == QuarantineAct::Recover { "released" } else { "deleted" };
-    format!("This message was {act} by {} at {}.", decision.by, decision.at)
+    format!("This message was {} by {} at {}.", participle(decision), decision.by, decision.at)
+}
+
+/// Names what a decision has done, for people.
+pub fn participle(decision: &Decision) -> &'static str {
+    match decision.act {
+        QuarantineAct::Recover if decision.rejections > 0 => "sent to your server again",
+        QuarantineAct::Recover => "released",
+        QuarantineAct::Discard => "deleted",
+        QuarantineAct::Return => "returned to its sender",
+    }
+}
+
+/// Returns the verb of an act in the activity.
+pub(super) fn activity_verb(act: QuarantineAct) -> &'static str {
+    match act {
+        QuarantineAct::Recover => "Recovered",
+        QuarantineAct::Discard => "Deleted",
+        QuarantineAct::Return => "Returned",
+    }
 }
 
 /// Returns a decision as the mailbox's user reads it. A link gets forwarded, so it names nobody else.
@@ -127,7 +154,7 @@ pub(super) fn event(customer: &CustomerId, item: &Item, verb: &str) -> Event {
     let text = format!(
         "{verb} {} ({}) to {} from <{}>",
         item.id,
-        judged.class.word(),
+        item.listed_class().word(),
         item.to(),
         item.row.envelope.sender
     );
@@ -161,21 +188,33 @@ impl Caller {
         (id, fetched): (&str, &Fetched),
     ) -> ServiceResult<Found<Item>> {
         let Some(id) = ItemId::parse(id) else { return Ok(Found::Nothing) };
-        if let Some(decision) = view.get(&Decision::key(customer.as_str(), id))? {
-            let me = &self.principal;
-            let is_seen = me.covers_mailbox(&decision.domain, Some(&decision.mailbox))
-                && me.beginning(view, &decision.domain, &decision.mailbox)?.time() <= Some(decision.at);
-            let decision =
-                if me.mailbox.is_some() { for_user(decision, Some(&me.actor.name)) } else { decision };
-            return Ok(if is_seen { Found::Decided(decision) } else { Found::Nothing });
-        }
-        match fetched
-            .find(view.queue(), id)
-            .filter(|item| item.quarantine_owner().customer == customer.as_str())
-        {
-            Some(item) if self.sees_item(view, &item)? => Ok(Found::Quarantined(item)),
-            _ => Ok(Found::Nothing),
-        }
+        // Read in any case, so that a change commits only if nobody else has decided meanwhile.
+        let decision = view.get(&Decision::key(customer.as_str(), id))?;
+        let item =
+            fetched.find(view.queue(), id).filter(|it| it.quarantine_owner().customer == customer.as_str());
+        let me = &self.principal;
+        Ok(match (item, decision) {
+            (Some(item), _) if self.sees_item(view, &item)? => Found::Quarantined(item),
+            (None, Some(decision))
+                if me.covers_mailbox(&decision.domain, Some(&decision.mailbox))
+                    && me.beginning(view, &decision.domain, &decision.mailbox)?.time()
+                        <= Some(decision.at) =>
+            {
+                Found::Decided(if me.mailbox.is_some() {
+                    for_user(decision, Some(&me.actor.name))
+                } else {
+                    decision
+                })
+            }
+            _ => Found::Nothing,
+        })
+    }
+
+    /// True if the caller may have rejected mail bounced.
+    pub(super) fn may_return(&self, item: &Item) -> bool {
+        item.is_rejected()
+            && self.principal.mailbox.is_none()
+            && self.principal.has(Permission::QuarantineRecover)
     }
 
     /// True if the caller's limits include an item of their customer.
@@ -235,6 +274,7 @@ impl Caller {
             beginnings::before(view, item.quarantine_owner(), &item.judged().mailbox, None)?
                 .follows(view, &item.row);
         let lists = delete
+            && !item.is_rejected()
             && !of_former_domain
             && !for_former_holder
             && self.principal.has(Permission::SendersChange)
@@ -259,7 +299,9 @@ impl Caller {
                 && !judgement.causes().any(Cause::is_forgery)
                 && class != Class::Spoofed
                 && (judgement.is_authenticated || !is_colleague),
+            send_back: self.may_return(item),
             report: delete
+                && !item.is_rejected()
                 && self.speaks_for_customer()
                 && !class.is_dangerous()
                 && self.service.takes_reports(view, item.quarantine_owner())?,
@@ -272,14 +314,17 @@ impl Caller {
             sender: one_line(&item.row.envelope.sender.to_string(), ADDRESS_CHARS_MAX),
             authenticated: judgement.is_authenticated,
             subject: heading.subject.clone(),
-            class,
+            class: item.listed_class(),
+            reply: item
+                .is_rejected()
+                .then(|| sanitize(&item.row.envelope.recipients[usize::from(item.id.recipient)].last_reply)),
             warning: item.warning(),
             score: judgement.score.map(Score::points),
             rules: judgement.rules.clone(),
             unchecked: judgement.unchecked.map(Unchecked::words),
             size: item.row.size,
             received_at: item.received_at(),
-            expires_at: item.expires_at,
+            expires_at: self.service.operations.end_of(item),
             asked_at: view.peek(&Request::key(item.quarantine_owner(), item.id))?.map(|request| request.at),
             for_former_holder,
             of_former_domain,

@@ -1,4 +1,4 @@
-//! Recovers and deletes quarantined mail, and passes on a user's request for that.
+//! Recovers, deletes and returns the quarantine's mail, and passes on a user's request for that.
 //!
 //! One change holds the check of rights, the decisions, any new senders and the activity. Of two
 //! that race for an item, the second finds the first's decision.
@@ -23,7 +23,7 @@ use holdfast_tenancy::{
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::access::{Found, decided, event};
+use super::access::{Found, activity_verb, decided, event};
 use crate::customers::caller::Caller;
 use crate::customers::filter::mailbox::{Place, Scope};
 use crate::customers::filter::reports::{Label, REPORT_BYTES_MAX};
@@ -38,6 +38,8 @@ const NOBODY_TO_ASK: &str = "Nobody was asked, because no administrator of your 
                              with us. Tell the person who runs your mail, or ask the sender to write again.";
 const DIVERTED: &str = "Our staff or your reseller have changed the destination server since this message came. So only somebody \
                         who may read the message can release it.";
+const NO_RETURN: &str =
+    "Only mail that your server has rejected can be returned, and only by an administrator.";
 /// Why mail for a domain that the customer has lost stays where it is.
 pub const FORMER_DOMAIN: &str =
     "Its domain is no longer yours, so it cannot be released. You can read or delete it.";
@@ -78,7 +80,9 @@ pub enum ItemState {
     Recovered,
     /// It is being erased.
     Deleted,
-    /// It stays, because the caller may not release it.
+    /// It is going back to its sender.
+    Returned,
+    /// It stays, because the caller may not do that with it.
     Forbidden,
     /// It is unknown, or its time is over.
     NotFound,
@@ -100,7 +104,20 @@ pub struct Acted {
 
 impl From<QuarantineAct> for ItemState {
     fn from(act: QuarantineAct) -> ItemState {
-        if act == QuarantineAct::Recover { ItemState::Recovered } else { ItemState::Deleted }
+        match act {
+            QuarantineAct::Recover => ItemState::Recovered,
+            QuarantineAct::Discard => ItemState::Deleted,
+            QuarantineAct::Return => ItemState::Returned,
+        }
+    }
+}
+
+fn confirmation(act: QuarantineAct, item: &Item) -> &'static str {
+    match act {
+        QuarantineAct::Recover if item.is_rejected() => "We are delivering the message again.",
+        QuarantineAct::Recover => "The message is released.",
+        QuarantineAct::Discard => "The message is deleted.",
+        QuarantineAct::Return => "The message is going back to its sender.",
     }
 }
 
@@ -118,6 +135,7 @@ impl Caller {
                 domain,
                 mailbox,
                 block: None,
+                rejections: item.rejections(),
             },
         )
     }
@@ -189,13 +207,15 @@ impl Caller {
     }
 
     async fn content_to_report(&self, item: &Item) -> ServiceResult<Option<Vec<u8>>> {
-        let fits = item.row.size <= REPORT_BYTES_MAX as u64 && !item.judged().class.is_dangerous();
+        let fits = item.row.size <= REPORT_BYTES_MAX as u64
+            && !item.judged().class.is_dangerous()
+            && !item.is_rejected();
         // Staff read reports, so they must not make one.
         if fits
             && self.speaks_for_customer()
             && self.read(|view| self.service.takes_reports(view, item.quarantine_owner()))?
         {
-            Ok(self.service.operations.content_of(item, REPORT_BYTES_MAX).await.ok())
+            Ok(self.service.operations.content_of(&item.stored(), REPORT_BYTES_MAX).await.ok())
         } else {
             Ok(None)
         }
@@ -223,6 +243,9 @@ impl Caller {
                     _ if is_recovery && place::is_lost(tx, item.quarantine_owner())? => {
                         (ItemState::Forbidden, false, FORMER_DOMAIN.into())
                     }
+                    _ if choice.act == QuarantineAct::Return && !self.may_return(&item) => {
+                        (ItemState::Forbidden, false, NO_RETURN.into())
+                    }
                     RecoverRight::No if is_recovery && self.could_divert(tx, &item)? => {
                         (ItemState::Forbidden, false, DIVERTED.into())
                     }
@@ -237,7 +260,7 @@ impl Caller {
                         "You have to request the release of this message.".into(),
                     ),
                     _ => {
-                        let verb = if is_recovery { "Recovered" } else { "Deleted" };
+                        let verb = activity_verb(choice.act);
                         let verb =
                             label.map_or(verb.into(), |it| format!("{verb} and reported as {}", it.words()));
                         self.record(tx, ActivityKind::Change, event(customer, &item, &verb));
@@ -245,11 +268,7 @@ impl Caller {
                             redirection::note_unread_recovery(tx, item.quarantine_owner())?;
                         }
                         let (id, mut decision) = self.decision(tx, &item, choice.act);
-                        let mut detail = String::from(if is_recovery {
-                            "The message is released."
-                        } else {
-                            "The message is deleted."
-                        });
+                        let mut detail = String::from(confirmation(choice.act, &item));
                         if let Some(heading) = headings.get(&item.id).filter(|_| choice.lists_sender) {
                             detail += &self.list_sender(tx, customer, (&item, heading), &mut decision)?;
                         }
@@ -394,18 +413,19 @@ impl Caller {
                 tx,
                 &format!("{}/{}@{}", customer.id, item.judged().mailbox, quarantine_owner.domain),
             )?;
-            Request::save(tx, quarantine_owner, item.id, item.expires_at)?;
+            let end = self.service.operations.end_of(&item);
+            Request::save(tx, quarantine_owner, item.id, end)?;
             self.record(tx, ActivityKind::Change, event(&customer.id, &item, "Requested the release of"));
             let name = readable(&self.principal.actor.name);
             let url = &self.service.settings().site.url;
             let text = format!(
                 "{name} asks you to release a message that is in quarantine.\nThe reason: {}.\n\n\
                  Review it, and release or delete it:\n{url}/customers/{}/quarantine/{}\n\n\
-                 If you do nothing, it is erased on {}.\n",
-                item.judged().class.label().to_lowercase(),
+                 If you do nothing, it is {} on {end}.\n",
+                item.listed_class().label().to_lowercase(),
                 customer.id,
                 item.id,
-                item.expires_at,
+                if item.is_rejected() { "returned to its sender" } else { "erased" },
             );
             outbox::tell(
                 tx,

@@ -104,7 +104,7 @@ impl Digest<'_> {
     }
 
     fn closing(&self) -> String {
-        let mut text = format!("Each message is erased after {}.", counted(self.days, "day"));
+        let mut text = format!("New mail is erased after {}.", counted(self.days, "day"));
         if !self.lines.is_empty() {
             text += &format!(" Times are in {}.", self.zone.name().replace('_', " "));
         }

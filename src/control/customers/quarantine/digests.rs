@@ -5,7 +5,9 @@
 //! | a listed mailbox that may view its quarantine | that mailbox, for all its addresses and domain aliases |
 //! | a group with managers who may view their own quarantine | each of those |
 //! | anybody else; a former owner; viruses | the quarantine managers, or else the administrators |
-//! | the class `blocked` | nobody |
+//! | the class `blocked`; mail that the server has rejected | nobody |
+//!
+//! A digest that has bounced has named nothing, so that reader's next one names all its mail.
 //!
 //! A round reads its mail anew at each leader, and goes on after the last reader in its cursor.
 //!
@@ -27,6 +29,7 @@ use holdfast_tenancy::filter::settings::{DomainFilter, Exceptions};
 use holdfast_tenancy::filter::{link, place};
 use holdfast_tenancy::mail::Mail;
 use holdfast_tenancy::person::PersonRef;
+use holdfast_tenancy::undelivered::Undelivered;
 use holdfast_tenancy::zone::Zone;
 use holdfast_tenancy::{
     CustomerId, Realm, ServiceError, ServiceResult, Timestamp, View, addresses, beginnings, mailbox_user,
@@ -216,6 +219,31 @@ impl Digests<'_> {
         Ok(all.iter().map(|to| Reader::Manager(to.to_string())).collect())
     }
 
+    fn address_of(&self, reader: &Reader) -> String {
+        match reader {
+            Reader::Mailbox(name) | Reader::Group(_, name) => mailboxes::address(name, &self.owner.domain),
+            Reader::Manager(address) => address.clone(),
+        }
+    }
+
+    /// True if the last digest of `reader` may have bounced.
+    fn has_missed(&self, view: &View<'_>, reader: &Reader, cursor: &Cursor) -> bool {
+        let to = Mailbox::parse_international(&self.address_of(reader));
+        to.is_ok_and(|to| Undelivered::since(view.queue(), &to, cursor.since.at))
+    }
+
+    /// The same for any reader of a cursor.
+    fn has_anybody_missed(&self, view: &View<'_>, cursor: &Cursor) -> ServiceResult<bool> {
+        if Undelivered::any_since(view, &self.owner.domain, cursor.since.at) {
+            return Ok(true);
+        }
+        let mut managers = Vec::new();
+        for owner in self.family.iter().filter(|_| cursor.mailbox.is_none()) {
+            managers.extend(self.managers_told(view, &owner.domain)?);
+        }
+        Ok(managers.iter().any(|it| self.has_missed(view, it, cursor)))
+    }
+
     /// Sorts the mail between a cursor and `until` by reader. Also returns when the first of it came.
     ///
     /// For a cell that falls silent, `until` goes back to the cursor.
@@ -248,21 +276,22 @@ impl Digests<'_> {
         };
         let first_indexes =
             BTreeMap::from_iter(origins.iter().map(|(source, it)| (*source, first_index(it))));
+        let reads_all = service.read(|view| self.has_anybody_missed(view, cursor))?;
         let keep = |source, entry: &Entry| {
-            entry.class != Class::Blocked && Some(entry.stored_at.0) >= first_indexes[&source]
+            !matches!(entry.class, Class::Blocked | Class::Rejected)
+                && (reads_all || Some(entry.stored_at.0) >= first_indexes[&source])
         };
         let mut plan = BTreeMap::<Reader, News>::new();
         let mut managers = BTreeMap::new();
         let mut first = None;
         while walk.rest().is_some() {
             let items = service.operations.next_items(&mut walk, ROWS_PER_STEP, &keep).await?;
-            let is_new = |item: &&Item| {
+            let covers = |mark: &Mark, item: &Item| {
                 let (cell, cluster) = &origins[&item.source];
-                let covers =
-                    |mark: &Mark| mark.of_cell(*cell).is_some_and(|it| it.covers(cluster, &item.row));
-                !covers(&since[item.quarantine_owner()]) && covers(until)
+                mark.of_cell(*cell).is_some_and(|it| it.covers(cluster, &item.row))
             };
-            for item in items.iter().filter(is_new) {
+            let is_new = |item: &Item| !covers(&since[item.quarantine_owner()], item);
+            for item in items.iter().filter(|it| covers(until, it) && (reads_all || is_new(it))) {
                 let mut readers = service.read(|view| self.users_told(view, item))?;
                 let domain = &item.quarantine_owner().domain;
                 if readers.is_empty() && cursor.mailbox.is_none() {
@@ -272,12 +301,17 @@ impl Digests<'_> {
                     }
                     readers.clone_from(&managers[domain]);
                 }
+                if !is_new(item) {
+                    readers.retain(|it| service.view(|view| self.has_missed(view, it, cursor)));
+                }
+                if is_new(item) || !readers.is_empty() {
+                    first = first.into_iter().chain([item.received_at()]).min();
+                }
                 for reader in readers {
                     let news = plan.entry(reader).or_default();
                     news.count += 1;
                     news.newest.extend((news.count <= LINES_MAX).then_some(item.id));
                 }
-                first = first.into_iter().chain([item.received_at()]).min();
             }
         }
         for cell in walk.missing {
@@ -342,25 +376,21 @@ impl Digests<'_> {
         let Digests { owner, zone, customer, .. } = self;
         let url = &self.service.settings().site.url;
         let is_for_manager = matches!(reader, Reader::Manager(_));
-        let (address, about, list_url) = match reader {
+        let (about, list_url) = match reader {
             Reader::Mailbox(name) | Reader::Group(name, _) => {
                 if cursor.mailbox.is_none() && view.get(&Cursor::key(owner, Some(name)))?.is_some() {
                     return Ok(None);
                 }
                 let about = mailboxes::address(name, &owner.domain);
                 let log_in = mailbox_user::rights_in(view, owner, name)?.is_some_and(|it| it.log_in);
-                match reader {
-                    Reader::Group(_, manager) => (mailboxes::address(manager, &owner.domain), about, None),
-                    _ => (about.clone(), about, log_in.then(|| format!("{url}/login/link"))),
-                }
+                let is_own = matches!(reader, Reader::Mailbox(_));
+                (about, (log_in && is_own).then(|| format!("{url}/login/link")))
             }
-            Reader::Manager(address) => (
-                address.clone(),
-                owner.domain.clone(),
-                Some(format!("{url}/customers/{customer}/quarantine")),
-            ),
+            Reader::Manager(_) => {
+                (owner.domain.clone(), Some(format!("{url}/customers/{customer}/quarantine")))
+            }
         };
-        let Ok(to) = Mailbox::parse_international(&address) else { return Ok(None) };
+        let Ok(to) = Mailbox::parse_international(&self.address_of(reader)) else { return Ok(None) };
         // Senders and subjects never leave the customer's own domains.
         let home = QuarantineOwner { customer: customer.to_string(), domain: to.domain().into() };
         let is_inside =

@@ -18,6 +18,7 @@ use holdfast_tenancy::{Credential, CustomerId, Permission, Principal, Realm, Ser
 
 use super::access::{Found, QuarantineItem, for_user};
 use super::acts::{Acted, Choice};
+use super::fate::Fate;
 use crate::customers::caller::Caller;
 use crate::customers::context::Service;
 
@@ -56,8 +57,8 @@ impl Service {
             })
         };
         let address = match find()? {
-            (Some(decision), _) => return Ok(Found::Decided(decision)),
-            (None, Some(item)) => mailboxes::address(&item.judged().mailbox, &item.quarantine_owner().domain),
+            (_, Some(item)) => mailboxes::address(&item.judged().mailbox, &item.quarantine_owner().domain),
+            (Some(decision), None) => return Ok(Found::Decided(decision)),
             (None, None) => return Ok(Found::Nothing),
         };
         let caller = match self.caller(Credential::Link(customer.clone(), address.clone()), Some(client)) {
@@ -68,7 +69,8 @@ impl Service {
         let Found::Quarantined(item) =
             self.read(|view| caller.find_item(view, &customer, (&id.to_string(), &fetched)))?
         else {
-            return Ok(find()?.0.map_or(Found::Nothing, Found::Decided));
+            let (decision, item) = find()?;
+            return Ok(decision.filter(|_| item.is_none()).map_or(Found::Nothing, Found::Decided));
         };
         let subject = Subject::Mailbox { customer: customer.clone(), address };
         let may_log_in = self.read(|view| Principal::of_subject(view, &subject)).is_ok();
@@ -82,6 +84,12 @@ impl Service {
     /// Returns the face that the reader of a link sees.
     pub fn site_of_link(&self, token: &str) -> ServiceResult<Site> {
         self.read(|view| self.settings().site.of(view, &Realm::Customer(link::read(view, token)?.0)))
+    }
+
+    /// Tells what became of the released message of a link.
+    pub async fn fate_of_link(&self, token: &str, decision: &Decision) -> ServiceResult<Option<Fate>> {
+        let (customer, id) = self.read(|view| link::read(view, token))?;
+        Ok(self.fate_of(customer.as_str(), id, decision).await)
     }
 
     /// Returns the caller behind a link whose message is decided, with the customer and that decision.

@@ -44,7 +44,7 @@ pub struct QuarantineQuery {
     pub to: Option<String>,
     /// Text in the sender's address or name.
     pub from: Option<String>,
-    /// Only this class, such as `spam` or `virus`.
+    /// Only this class, such as `spam`, `virus` or `rejected`.
     pub class: Option<String>,
     /// Only mail whose release somebody has requested.
     #[serde(default)]
@@ -76,6 +76,8 @@ pub struct Overview {
     pub domains: Vec<String>,
     /// The open requests in them; 0 for a mailbox user.
     pub requests: usize,
+    /// Those of the domains whose rejected mail the caller can have delivered again, with its count.
+    pub rejected: Vec<(String, u64)>,
 }
 
 fn given(value: &Option<String>) -> Option<&str> {
@@ -94,7 +96,7 @@ pub(super) fn parse_class(word: &str) -> ServiceResult<Class> {
 }
 
 /// Reads the address of a mailbox.
-pub(super) fn parse_to(typed: &str) -> ServiceResult<Mailbox> {
+pub(in crate::customers) fn parse_to(typed: &str) -> ServiceResult<Mailbox> {
     let fault =
         |_| ServiceError::invalid("to", "Enter the recipient's whole address, such as sales@example.org.");
     Mailbox::parse_international(&pasted::address(typed)).map_err(fault)
@@ -297,11 +299,17 @@ impl Caller {
                         .is_ok_and(|it| it.is_some_and(|it| it.proven_at.is_some()));
                 is_own && (filtered(view.queue(), name).is_some() || owners.binary_search(&owner).is_ok())
             });
+            let own = domains.clone();
             domains.extend(
                 owners.iter().filter(|it| place::is_lost(view, it) == Ok(true)).map(|it| it.domain.clone()),
             );
             let requests = if self.principal.mailbox.is_none() { requested(view, &owners).len() } else { 0 };
-            Ok(Overview { domains, requests })
+            let may_steer =
+                self.principal.has(Permission::RouteChange) && self.principal.has(Permission::DomainView);
+            let mut rejected =
+                Vec::from_iter(own.iter().map(|name| (name.clone(), view.rejected(name).recipients)));
+            rejected.retain(|(_, count)| may_steer && *count > 0);
+            Ok(Overview { domains, requests, rejected })
         })
     }
 
@@ -327,18 +335,14 @@ impl Caller {
         self.describe_all(items).await
     }
 
-    /// Returns one item, with its text if `reads` is set.
+    /// Returns one item, with its text if `reads` is set and the caller may read this item.
     pub async fn quarantined(
         &self,
         customer: &str,
         id: &str,
         reads: bool,
     ) -> ServiceResult<Found<(QuarantineItem, Option<Reading>)>> {
-        let (permission, verb) = if reads {
-            (Permission::QuarantineRead, "Read")
-        } else {
-            (Permission::QuarantineView, "Looked at")
-        };
+        let permission = if reads { Permission::QuarantineRead } else { Permission::QuarantineView };
         let customer = self.read(|view| self.principal.customer(view, customer, permission))?.id;
         let fetched = self.fetch(&customer, &[id]).await?;
         let item = match self.read(|view| self.find_item(view, &customer, (id, &fetched)))? {
@@ -346,6 +350,9 @@ impl Caller {
             Found::Decided(decision) => return Ok(Found::Decided(decision)),
             Found::Nothing => return Ok(Found::Nothing),
         };
+        // Rejected mail is waiting mail, which no consent opens to staff or resellers.
+        let reads = reads && (self.speaks_for_customer() || !item.is_rejected());
+        let verb = if reads { "Read" } else { "Looked at" };
         match reads && self.principal.actor.is_staff {
             true => self.announce_reading(&customer, &item).await?,
             // Views must not push a reseller's reading out of the activity.

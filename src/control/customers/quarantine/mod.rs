@@ -5,6 +5,7 @@
 //! | `access` | who sees an item, and who may recover it |
 //! | `list` | searching, and reading one message |
 //! | `acts` | recovering, deleting, and asking |
+//! | `fate` | what became of a released message |
 //! | `link` | the same through a digest's link |
 //! | `operator` | the same for operators, in all domains |
 //! | `digest_schedule` | the order in which domains get their digests |
@@ -15,6 +16,7 @@ pub mod acts;
 mod digest_schedule;
 mod digest_text;
 mod digests;
+pub mod fate;
 pub mod link;
 pub mod list;
 pub mod operator;

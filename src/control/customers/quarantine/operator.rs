@@ -19,7 +19,7 @@ use holdfast_tenancy::filter::place;
 use holdfast_tenancy::{CustomerId, Event, ServiceError, ServiceResult, Timestamp, Transaction, input};
 use serde::{Deserialize, Serialize};
 
-use super::access::event;
+use super::access::{activity_verb, event};
 use super::list::{next_below, parse_class, parse_to, start_of};
 use crate::customers::caller::Caller;
 use crate::operations::quarantine::Item;
@@ -97,17 +97,17 @@ pub struct Progress {
     pub missing_cells: BTreeSet<Cell>,
 }
 
-fn listed(item: &Item) -> Listed {
+fn listed(item: &Item, expires_at: Timestamp) -> Listed {
     Listed {
         id: item.id.to_string(),
         to: address_for_log(item.to()),
         from: address_for_log(&item.row.envelope.sender),
-        class: item.judged().class,
+        class: item.listed_class(),
         score: item.judgement().score.map(Score::points),
         rules: item.judgement().rules.clone(),
         size: item.row.size,
         received_at: item.received_at(),
-        expires_at: item.expires_at,
+        expires_at,
     }
 }
 
@@ -140,7 +140,9 @@ impl Caller {
             let ItemId { message, recipient } = entry.position.item;
             let is_named =
                 ids.is_empty() || [None, Some(recipient)].iter().any(|it| ids.contains(&(message, *it)));
-            is_named && class.is_none_or(|class| class == entry.class)
+            // Rejected mail is good mail, which a sweeping `discard` must not erase.
+            let is_meant = entry.class != Class::Rejected || !ids.is_empty();
+            is_named && class.map_or(is_meant, |class| class == entry.class)
         };
         let is_wanted = |item: &Item| {
             let sender = &item.row.envelope.sender;
@@ -156,7 +158,7 @@ impl Caller {
                 operations.next_items(&mut walk, ITEMS_MAX, &keep).await?.into_iter().filter(is_wanted)
             {
                 progress.start.get_or_insert_with(|| next_below(walk.start()));
-                progress.items.extend((work == Work::List).then(|| listed(&item)));
+                progress.items.extend((work == Work::List).then(|| listed(&item, operations.end_of(&item))));
                 by_owner.entry(item.quarantine_owner().clone()).or_default().push(item);
             }
             for (owner, items) in by_owner {
@@ -195,10 +197,13 @@ impl Caller {
         if act == QuarantineAct::Recover && place::is_lost(tx, owner)? {
             return Ok(0);
         }
-        let open = Vec::from_iter(items.iter().filter(|item| item.is_open(tx.queue())));
+        let open =
+            Vec::from_iter(items.iter().filter(|item| {
+                item.is_open(tx.queue()) && (act != QuarantineAct::Return || item.is_rejected())
+            }));
         let decisions = Vec::from_iter(open.iter().map(|item| self.decision(tx, item, act)));
         Decision::save_all(tx, &owner.customer, &decisions, carried_out)?;
-        let verb = if act == QuarantineAct::Recover { "Recovered" } else { "Deleted" };
+        let verb = activity_verb(act);
         let event = CustomerId::parse(&owner.customer).and_then(|customer| match open[..] {
             [] => None,
             [only] => Some(event(&customer, only, verb)),

@@ -49,6 +49,34 @@ pub enum Task {
     Seal(CustomerId),
     /// Gives true once nothing of a destroyed customer is left.
     Destroy(CustomerId),
+    /// Gives the [`Changes`] from this time on.
+    Changes(Time),
+}
+
+/// What operators and customers have changed, by the audit log and the activity.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Changes {
+    /// The changes, oldest first.
+    pub items: Vec<Change>,
+    /// The time before which the store cannot look.
+    pub horizon: Time,
+    /// True if there are later ones than one answer takes.
+    pub is_cut: bool,
+}
+
+/// One change.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Change {
+    /// Its time.
+    pub time: Time,
+    /// The customer's id, unless it concerns the service.
+    pub customer: Option<String>,
+    /// The domain, if the entry names one.
+    pub domain: Option<String>,
+    /// The one who made it.
+    pub by: String,
+    /// The act, for people.
+    pub text: String,
 }
 
 /// A store's word on itself.

@@ -142,9 +142,9 @@ impl Queue {
             self.copies.remove(&old);
         }
         let mut copy = row.clone().into_message(self.now(), at, old.bodies.clone());
-        // A change must neither move a quarantined message in its list, nor make it new for digests.
+        // A change must neither move a message in the quarantine's list, nor make it new for digests.
         if let Some(custody) =
-            copy.envelope.extensions.tagged.custody.as_mut().filter(|_| old.has_quarantined())
+            copy.envelope.extensions.tagged.custody.as_mut().filter(|_| old.envelope.judgement().is_some())
         {
             custody.born_ms = old.born().0;
             copy.accepted.1 = old.accepted.1;

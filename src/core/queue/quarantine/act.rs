@@ -35,7 +35,7 @@ impl fmt::Display for ItemId {
     }
 }
 
-/// The two ways out of the quarantine. The order of variants is part of the format.
+/// The ways out for a quarantined or rejected recipient. The order of variants is part of the format.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuarantineAct {
@@ -43,6 +43,8 @@ pub enum QuarantineAct {
     Recover,
     /// The recipient is settled without a DSN.
     Discard,
+    /// The recipient is bounced. Only a rejected one can be: the sender of spam may be forged.
+    Return,
 }
 
 impl QuarantineAct {
@@ -51,6 +53,7 @@ impl QuarantineAct {
         match self {
             QuarantineAct::Recover => "recovered",
             QuarantineAct::Discard => "discarded",
+            QuarantineAct::Return => "returned",
         }
     }
 }

@@ -4,11 +4,34 @@ use holdfast_cluster::{LogIndex, ReadError};
 
 use super::act::{ItemId, QuarantineAct};
 use crate::queue::answer::CommandResult;
-use crate::queue::message::RecipientState;
+use crate::queue::message::{Envelope, RecipientState};
+use crate::queue::rejections::RejectionState;
 use crate::queue::state::Queue;
 
+/// Carries `act` out for a quarantined recipient of the age `age_ms`, or for a rejected one.
+fn apply(envelope: &mut Envelope, recipient: u16, act: QuarantineAct, age_ms: u64) {
+    let number = usize::from(recipient);
+    let is_quarantined = envelope.is_quarantined(recipient);
+    let tagged = &mut envelope.extensions.tagged;
+    match act {
+        QuarantineAct::Discard => envelope.recipients[number].state = RecipientState::Discarded,
+        QuarantineAct::Recover if is_quarantined => {
+            envelope.recipients[number].state = RecipientState::Pending;
+            if let Some(judged) = tagged.judgement.as_mut().and_then(|it| it.recipients.get_mut(number)) {
+                judged.recovered_after_ms = Some(age_ms);
+            }
+        }
+        QuarantineAct::Recover => {
+            tagged.rejections.entry(recipient).or_default().state = RejectionState::Retried;
+        }
+        QuarantineAct::Return => {
+            tagged.rejections.entry(recipient).or_default().state = RejectionState::Returning;
+        }
+    }
+}
+
 impl Queue {
-    /// Recovers or discards those of `items` that are quarantined, so each leaves only once.
+    /// Acts on those of `items` that wait for a decision, so each leaves only once.
     pub(crate) fn leave_quarantine(
         &mut self,
         items: Vec<ItemId>,
@@ -17,25 +40,19 @@ impl Queue {
     ) -> Result<CommandResult, ReadError> {
         for ItemId { message: id, recipient } in items {
             let Some(message) = self.messages.get(id)? else { continue };
-            if !message.envelope.is_quarantined(recipient) {
+            let envelope = &message.envelope;
+            let is_open = envelope.is_kept(recipient)
+                || envelope.is_quarantined(recipient) && act != QuarantineAct::Return;
+            if !is_open {
                 continue;
             }
-            let number = usize::from(recipient);
             let age_ms = self.now().0.saturating_sub(message.born().0);
-            let message = self.messages.change(message, number, |message| {
+            let message = self.messages.change(message, usize::from(recipient), |message| {
                 message.count_change();
-                let (state, recovered_after_ms) = match act {
-                    QuarantineAct::Recover => (RecipientState::Pending, Some(age_ms)),
-                    QuarantineAct::Discard => (RecipientState::Discarded, None),
-                };
-                message.envelope.recipients[number].state = state;
-                let judgement = message.envelope.extensions.tagged.judgement.as_mut();
-                if let Some(judged) = judgement.and_then(|it| it.recipients.get_mut(number)) {
-                    judged.recovered_after_ms = recovered_after_ms;
-                }
+                apply(&mut message.envelope, recipient, act, age_ms);
             });
             self.finish_or_share(&message, erase);
-            if act == QuarantineAct::Recover {
+            if act != QuarantineAct::Discard {
                 self.reschedule(id, vec![recipient]);
             }
         }

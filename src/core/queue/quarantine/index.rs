@@ -1,4 +1,4 @@
-//! Pure. The quarantined recipients of one store, by owner and by mailbox, ordered by age.
+//! Pure. The listed recipients of one store, by owner and by mailbox, ordered by age.
 //!
 //! Each node derives it from its rows, so it has no stored form, and no command reads it.
 
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::act::ItemId;
 use super::judgement::{Class, QuarantineOwner};
+use super::options::Days;
 use crate::queue::message::{Message, MessageId};
 
 /// Least bytes that a message counts, so that a bound on bytes also bounds memory.
@@ -68,10 +69,13 @@ pub struct Entry {
     pub class: Class,
     /// The entry that brought the message into this cluster.
     pub stored_at: LogIndex,
+    /// The days for which it stays at least.
+    pub days_min: Days,
 }
 
 /// An owner's number, and the hash of a mailbox or 0.
 type ListId = (u64, u32);
+/// A value has the least days and the class in one byte each, and the log index.
 type Lists = PackedMap<(ListId, Position), (u16, LogIndex)>;
 
 /// The index.
@@ -85,8 +89,9 @@ pub(crate) struct QuarantineIndex {
     total: Usage,
 }
 
-fn entry(((_, position), (class, stored_at)): ((ListId, Position), (u16, LogIndex))) -> Entry {
-    Entry { position, class: Class::ALL[usize::from(class)], stored_at }
+fn entry(((_, position), (bytes, stored_at)): ((ListId, Position), (u16, LogIndex))) -> Entry {
+    let [days, class] = bytes.to_be_bytes();
+    Entry { position, class: Class::ALL[usize::from(class)], stored_at, days_min: Days(days.into()) }
 }
 
 impl QuarantineIndex {
@@ -101,13 +106,8 @@ impl QuarantineIndex {
     }
 
     fn update(&mut self, message: &Message, only: Option<usize>, is_added: bool) {
-        if !message.has_quarantined() {
-            return;
-        }
         let mut by_owner = BTreeMap::<_, Vec<u16>>::new();
-        for (owner, n) in
-            message.quarantined().filter_map(|n| Some((message.envelope.quarantine_owner(n)?, n)))
-        {
+        for (owner, n) in message.listed().filter_map(|n| Some((message.envelope.quarantine_owner(n)?, n))) {
             by_owner
                 .entry(owner)
                 .or_default()
@@ -132,21 +132,28 @@ impl QuarantineIndex {
         });
         let mut items = 0;
         for &recipient in recipients {
-            let Some(judged) = message.envelope.judged(recipient) else { continue };
+            let envelope = &message.envelope;
+            let Some((judged, class)) = envelope.judged(recipient).zip(envelope.listed_class(recipient))
+            else {
+                continue;
+            };
+            let bytes = u16::from_be_bytes([envelope.quarantine_days_min(recipient).0 as u8, class as u8]);
             let item = ItemId { message: message.id, recipient };
             let position = Position { born_ms: message.born().0, item };
             let mailbox = crc32fast::hash(judged.mailbox.as_bytes());
             for (lists, hash) in [(&mut self.by_owner, 0), (&mut self.by_mailbox, mailbox)] {
                 let key = ((*number, hash), position);
                 if is_added {
-                    lists.insert(key, (judged.class as u16, message.accepted.1))
+                    lists.insert(key, (bytes, message.accepted.1))
                 } else {
                     lists.remove(&key)
                 };
             }
             items += 1;
         }
-        let bytes = charge(message.size, message.envelope.recipients.len());
+        // Rejected mail has bounds of its own, so that it never makes the filter refuse mail.
+        let is_charged = message.quarantined().any(|n| message.envelope.quarantine_owner(n) == Some(owner));
+        let bytes = if is_charged { charge(message.size, message.envelope.recipients.len()) } else { 0 };
         for sum in [&mut *usage, &mut self.total] {
             *sum = if is_added {
                 *sum + Usage { items, bytes }

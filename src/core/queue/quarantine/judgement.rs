@@ -38,7 +38,7 @@ impl fmt::Display for Score {
 
 macro_rules! classes {
     ($($name:ident $word:literal $label:literal,)*) => {
-        /// What the filter takes a message for.
+        /// What the filter takes a message for. The last is for lists only, and is never stored.
         #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize, JsonSchema)]
         #[schemars(rename = "FilterClass")]
         pub enum Class {
@@ -76,6 +76,7 @@ classes! {
     Unscannable "unscannable" "Unscannable",
     Impersonation "impersonation" "Impersonation",
     Bulk "bulk" "Bulk mail",
+    Rejected "rejected" "Rejected by your server",
 }
 
 impl Class {

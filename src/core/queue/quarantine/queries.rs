@@ -92,9 +92,9 @@ impl Queue {
         self.messages.index().oldest(owner, after)
     }
 
-    /// Returns the row of `item` if that is quarantined.
+    /// Returns the row of `item` if the quarantine's lists show that.
     pub fn quarantined_row(&self, item: ItemId) -> Option<Arc<Message>> {
-        self.row(item.message).filter(|row| row.envelope.is_quarantined(item.recipient))
+        self.row(item.message).filter(|row| row.envelope.listed_class(item.recipient).is_some())
     }
 
     /// Returns the rows of `entries`, to be read without the queue's lock.

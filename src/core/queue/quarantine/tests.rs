@@ -14,6 +14,7 @@ use crate::queue::changes::Change;
 use crate::queue::command::Command;
 use crate::queue::fixture::{Checkpointed, World, all, envelope, id, read, restore};
 use crate::queue::message::{ClusterTime, RecipientState};
+use crate::queue::rejections::RejectionState;
 use crate::queue::settlement::DeliveryStatus;
 use crate::queue::state::Queue;
 use crate::queue::{feature_level, known_tags};
@@ -194,4 +195,62 @@ fn the_encodings_of_level_17_stay() {
     world.apply(command, 0);
     let row = world.queue.message(id(1)).unwrap().row();
     crate::queue::golden::assert_golden("quarantine-and-row-17", &[encoded, row].concat());
+}
+
+proptest! {
+    #[test]
+    fn p1_a_rejected_recipient_stays_until_it_is_settled_and_each_rejection_is_listed_anew(
+        steps in prop::collection::vec((0..9_u8, 0..3_u16), 1..60)
+    ) {
+        use RejectionState::{Kept, Retried, Returning};
+        let rows = Checkpointed::default();
+        let mut world = world(&rows);
+        accept(&mut world, 1, &[RecipientState::Pending; 3]);
+        // The unsettled recipients, each with its rejections and its state.
+        let mut model = BTreeMap::from([0, 1, 2].map(|recipient| (recipient, (0, Retried))));
+        for (kind, recipient) in steps {
+            let before = model.get(&recipient).copied();
+            let after = match (kind, before) {
+                (0..=2, Some((count, Retried))) => Some((count + 1, Kept)),
+                (3, Some((count, Kept))) => Some((count, Retried)),
+                (4, Some((count, Kept))) => Some((count, Returning)),
+                (5, Some((_, Kept))) | (6, _) => None,
+                _ => before,
+            };
+            match kind {
+                0..=2 => drop(world.settle(1, recipient, DeliveryStatus::Kept, None)),
+                3 => act(&mut world, 1, recipient, QuarantineAct::Recover),
+                4 => act(&mut world, 1, recipient, QuarantineAct::Return),
+                5 => act(&mut world, 1, recipient, QuarantineAct::Discard),
+                6 => drop(world.settle(1, recipient, DeliveryStatus::Delivered, None)),
+                7 => drop(world.settle(1, recipient, DeliveryStatus::Deferred, None)),
+                _ => {
+                    let delta = world.queue.delta();
+                    rows.write(delta.rows, delta.gone);
+                    world.queue.checkpointed();
+                    reopen(&mut world, &rows, &delta.tables);
+                }
+            }
+            model.remove(&recipient);
+            model.extend(after.map(|it| (recipient, it)));
+            let queue = &world.queue;
+            let stored = queue.message(id(1)).map(|it| Vec::from_iter(it.pending().map(|n| (n, it.envelope.rejection_count(n)))));
+            prop_assert_eq!(stored.unwrap_or_default(), Vec::from_iter(model.iter().map(|(n, it)| (*n, it.0))));
+            let count = |states: &[RejectionState]| model.values().filter(|it| states.contains(&it.1)).count() as u64;
+            prop_assert_eq!(queue.backlog().recipients, count(&[Retried]));
+            prop_assert_eq!(queue.rejected().usage(None).items, count(&[Kept, Returning]));
+            let listed = queue.newest_quarantined(&[owner(1)], None, Position::NEWEST, 9);
+            prop_assert!(listed.iter().all(|it| it.class == Class::Rejected));
+            prop_assert_eq!(listed.len() as u64, count(&[Kept]));
+            prop_assert_eq!(queue.quarantine_usage(None).bytes, 0, "it takes no room from the filter");
+        }
+    }
+}
+
+#[test]
+fn quarantined_mail_is_never_returned_to_a_sender_that_may_be_forged() {
+    let mut world = world(&Checkpointed::default());
+    accept(&mut world, 1, &[RecipientState::Quarantined]);
+    act(&mut world, 1, 0, QuarantineAct::Return);
+    assert!(world.queue.message(id(1)).unwrap().envelope.is_quarantined(0));
 }

@@ -5,7 +5,7 @@
 //! | `Blank` | 451 | `Ordinary`, by its first route; `Loading` |
 //! | `Ordinary` | 550 | `Loading`, while it has no route or customer |
 //! | `Loading` | 451, as does all other mail | `Restored`; `Loading` of another backup |
-//! | `Restored` | 550 | as `Ordinary` |
+//! | `Restored` | 451 until `restore --finish`, then 550 | as `Ordinary` |
 //!
 //! A cluster that forms at [`feature_level::RESTORE`] begins as `Blank`; an upgraded one never is.
 

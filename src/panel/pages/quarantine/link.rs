@@ -1,6 +1,6 @@
 //! The page behind a digest's link. It needs no login, and only a pressed button changes anything.
 
-use super::message::{ASKED, UNBLOCKED, card, outcome, posted_choice, unblock_form};
+use super::message::{ASKED, UNBLOCKED, card, outcome, posted_choice, title, unblock_form};
 use crate::failure::Kind;
 use crate::prelude::*;
 use holdfast_control::customers::quarantine::access::Found;
@@ -28,12 +28,13 @@ async fn show(cx: Context) -> PageResult {
                 (card(&cx, &link.item))
                 @if link.may_log_in { p { a href="/login/link" { "Log in" } " to see all your quarantined mail." } }
             };
-            Screen::new("Quarantined message", body).narrow()
+            Screen::new(title(&link.item), body).narrow()
         }
         Found::Decided(decision) => {
             let can_unblock = cx.service().link_can_unblock(cx.param("token"), cx.client());
             outcome(
                 &decision,
+                cx.service().fate_of_link(cx.param("token"), &decision).await?,
                 html! { @if can_unblock { (unblock_form(&cx)) } p.muted { "You can close this page." } },
             )
         }

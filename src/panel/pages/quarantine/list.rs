@@ -8,8 +8,9 @@ use holdfast_core::queue::quarantine::{Class, QuarantineAct};
 use holdfast_core::text::counted;
 use holdfast_tenancy::Permission;
 use holdfast_tenancy::filter::settings::RecoverRight;
+use holdfast_tenancy::unicode::readable;
 
-use super::message::{ASKED, class_badge, sender, subject};
+use super::message::{ASKED, class_badge, deliver_label, sender, subject};
 use crate::input::Fields;
 use crate::pages::domains::may;
 use crate::prelude::*;
@@ -57,6 +58,12 @@ async fn list(cx: Context) -> PageResult {
         @if overview.requests > 0 && !query.asked {
             (ui::callout(Tone::Info, html! { "People have requested the release of " a href={ (path) "?asked=true" } { (counted(overview.requests, "message")) } "." }))
         }
+        @for (domain, count) in &overview.rejected {
+            (ui::callout(Tone::Warn, html! {
+                "The server of " (readable(domain)) " has rejected " a href={ (path) "?class=rejected" } { (counted(ui::number(*count), "message")) } ". "
+                a href=(realm::path(&cx, &format!("domains/{domain}/queue"))) { "Deliver all of them again" } " once it is repaired."
+            }))
+        }
         @if !page.missing_cells.is_empty() {
             (ui::callout(Tone::Warn, html! {
                 "This list may be incomplete: a part of our service (cell "
@@ -84,6 +91,8 @@ async fn list(cx: Context) -> PageResult {
     };
     let lead = if query.asked {
         "Mail whose release somebody has requested."
+    } else if page.items.iter().any(|item| item.class == Class::Rejected) {
+        "Mail that we have not delivered. In time, suspicious mail is erased, and rejected mail goes back to its sender."
     } else {
         "Suspicious mail that we have not delivered. What you leave here is erased automatically."
     };
@@ -158,10 +167,13 @@ fn messages(cx: &Context, caller: &Caller, items: &[QuarantineItem]) -> Markup {
             div {
                 p { strong { a href=(realm::path(cx, &format!("quarantine/{}", item.id))) { (subject(item)) } } }
                 p { (sender(item)) }
+                @if let Some(reply) = &item.reply { p.small.muted { (reply) } }
             }
         } };
         let action = match item.recover {
-            RecoverRight::Yes if !item.class.may_harm(&item.rules) => button(item, "deliver", "Release"),
+            RecoverRight::Yes if !item.class.may_harm(&item.rules) => {
+                button(item, "deliver", deliver_label(item))
+            }
             RecoverRight::Ask if item.asked_at.is_none() => button(item, "ask", "Request release"),
             _ => html! {},
         };
@@ -216,6 +228,7 @@ fn review(cx: &Context, mut items: Vec<QuarantineItem>, act: QuarantineAct) -> P
     let caller = cx.caller()?;
     let chosen = items.len();
     let is_recovery = act == QuarantineAct::Recover;
+    let rejected = items.iter().filter(|item| item.class == Class::Rejected).count();
     items.retain(|item| {
         !is_recovery || item.recover == RecoverRight::Yes && !item.class.may_harm(&item.rules)
     });
@@ -231,6 +244,9 @@ fn review(cx: &Context, mut items: Vec<QuarantineItem>, act: QuarantineAct) -> P
     let count = counted(items.len(), "message");
     let fields = html! {
         @if chosen > items.len() { (ui::callout(Tone::Warn, html! { "Left out: " (counted(chosen - items.len(), "message")) " that cannot be released from the list." })) }
+        @if rejected > 0 && !is_recovery {
+            (ui::callout(Tone::Warn, html! { "This includes " (counted(rejected, "message")) " that your server has rejected, which may be good mail. Its senders are not told." }))
+        }
         (ui::hidden("confirm", if is_recovery { "deliver" } else { "delete" }))
         ul.messages { @for item in &items { li { (ui::hidden("ids", &item.id)) (summary(caller, item, subject(item))) } } }
         (ui::actions(html! {
@@ -250,6 +266,7 @@ fn tally(results: &[Acted]) -> String {
         (ItemState::Deleted, true, "Deleted"),
         (ItemState::Recovered, false, "Released before"),
         (ItemState::Deleted, false, "Deleted before"),
+        (ItemState::Returned, false, "Returned before"),
         (ItemState::Forbidden, false, "Not yours to release"),
         (ItemState::NotFound, false, "No longer there"),
     ];

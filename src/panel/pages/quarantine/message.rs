@@ -1,7 +1,10 @@
 //! The page of one quarantined message, and the parts that a digest's link shares with it.
 
-use holdfast_control::customers::quarantine::access::{Found, QuarantineItem};
+use holdfast_base::clock;
+use holdfast_control::customers::quarantine::access::{Found, QuarantineItem, participle};
 use holdfast_control::customers::quarantine::acts::{Choice, FORMER_DOMAIN};
+use holdfast_control::customers::quarantine::fate::Fate;
+use holdfast_control::customers::waiting_reader::NOT_FOR_PROVIDERS;
 use holdfast_core::queue::quarantine::{Class, QuarantineAct};
 use holdfast_filter::reading::Reading;
 use holdfast_tenancy::Permission;
@@ -19,9 +22,17 @@ pub(super) const ASKED: &str =
 /// The confirmation that a block was taken back.
 pub(super) const UNBLOCKED: &str = "The sender is no longer blocked. The message stays deleted.";
 
+/// Time after a release for which its page follows the delivery, and the interval of its reloads.
+const WATCHED_S: u64 = 60;
+const REFRESH_S: u64 = 3;
+
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}/quarantine/{item}", show);
     routes.form("/customers/{customer}/quarantine/{item}", act);
+}
+
+pub(super) fn title(item: &QuarantineItem) -> &'static str {
+    if item.class == Class::Rejected { "Rejected message" } else { "Quarantined message" }
 }
 
 pub(super) fn subject(item: &QuarantineItem) -> Markup {
@@ -35,10 +46,15 @@ pub(super) fn sender(item: &QuarantineItem) -> Markup {
     }
 }
 
+/// Returns the label of the button that has an item delivered.
+pub(super) fn deliver_label(item: &QuarantineItem) -> &'static str {
+    if item.class == Class::Rejected { "Deliver again" } else { "Release" }
+}
+
 pub(super) fn class_badge(class: Class) -> Markup {
     let tone = match class {
         Class::Virus | Class::Unscannable => Tone::Bad,
-        Class::Spoofed | Class::Banned | Class::Impersonation => Tone::Warn,
+        Class::Spoofed | Class::Banned | Class::Impersonation | Class::Rejected => Tone::Warn,
         _ => Tone::Neutral,
     };
     ui::badge(tone, class.label())
@@ -54,6 +70,7 @@ fn reason(class: Class) -> &'static str {
         Class::Impersonation => "Its sender may pose as somebody whom you know.",
         Class::Bulk => "It is a newsletter or advertising.",
         Class::Blocked => "Its sender is on a list of blocked senders.",
+        Class::Rejected => "Your mail server did not take it, so we have kept it.",
         Class::Spam | Class::Clean | Class::Allowed | Class::Unchecked => "It looks like unwanted mail.",
     }
 }
@@ -66,6 +83,7 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
     };
     let form = cx.form(cx.path());
     let choices = item.choices;
+    let is_rejected = item.class == Class::Rejected;
     let is_posing = matches!(item.class, Class::Spoofed | Class::Impersonation);
     let is_risky = item.class.may_harm(&item.rules) || item.class == Class::Impersonation;
     let main = |value: &str, label: &str| {
@@ -74,18 +92,20 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
     };
     let buttons = html! {
         @match item.recover {
-            RecoverRight::Yes => (main("deliver", if is_risky { "Release anyway" } else { "Release" })),
+            RecoverRight::Yes => (main("deliver", if is_risky { "Release anyway" } else { deliver_label(item) })),
             RecoverRight::Ask if item.asked_at.is_none() => (main("ask", "Request release")),
             RecoverRight::Ask | RecoverRight::No => {}
         }
         @if choices.allow { (ui::submit_as("act", "allow", "Release and allow")) }
         @if choices.block { (ui::submit_as("act", "block", "Delete and block")) }
-        (ui::submit_as("act", "delete", "Delete"))
+        @if choices.send_back { (ui::submit_as("act", "return", "Return to sender")) }
+        (ui::submit_as("act", "delete", if is_rejected { "Delete without telling the sender" } else { "Delete" }))
     };
     let body = html! {
         h2.subject { (subject(item)) }
-        p { (class_badge(item.class)) " " (item.warning.filter(|_| !item.class.is_dangerous()).unwrap_or(reason(item.class))) }
+        p { (class_badge(item.class)) " " (item.warning.filter(|_| !item.class.is_dangerous() && !is_rejected).unwrap_or(reason(item.class))) }
         (ui::facts(vec![("From", from), ("To", html! { bdi { (item.to) } })]))
+        @if let Some(reply) = &item.reply { p { "The reason: " code { (reply) } } }
         @if item.unchecked.is_some() && !item.class.is_dangerous() {
             (ui::callout(Tone::Warn, html! { "Our scanners could not check all of it. Take care with its attachments and links." }))
         }
@@ -110,7 +130,7 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
                 (if choices.allow { "Allowing or blocking" } else { "Blocking" }) " counts for this sender's further mail to this mailbox. "
             }
             @if choices.block && !item.authenticated { "If the address is forged, blocking also stops its real owner. " }
-            "The message arrived " (ui::ago(item.received_at.0)) ", and will be erased on " (ui::date(item.expires_at.0)) "."
+            "The message arrived " (ui::ago(item.received_at.0)) ", and will be " (if is_rejected { "returned to its sender" } else { "erased" }) " on " (ui::date(item.expires_at.0)) "."
         }
     };
     ui::card("", body)
@@ -122,6 +142,7 @@ pub(super) fn posted_choice(cx: &Context) -> Result<Option<Choice>, Failure> {
         "ask" => return Ok(None),
         "deliver" | "allow" => QuarantineAct::Recover,
         "delete" | "block" => QuarantineAct::Discard,
+        "return" => QuarantineAct::Return,
         _ => return Err(Failure::invalid("act", "Press one of the buttons.")),
     };
     Ok(Some(Choice {
@@ -131,24 +152,45 @@ pub(super) fn posted_choice(cx: &Context) -> Result<Option<Choice>, Failure> {
     }))
 }
 
-/// Returns the page of a message about which somebody has decided.
-pub(super) fn outcome(decision: &Decision, next_step: Markup) -> Screen {
-    let (title, verb, sequel) = match decision.act {
-        QuarantineAct::Recover => {
-            ("Released", "released", "It arrives within moments, or as soon as your mail server is back.")
+/// Returns the page of a message about which somebody has decided. A released one has a `fate`.
+pub(super) fn outcome(decision: &Decision, fate: Option<Fate>, next_step: Markup) -> Screen {
+    let (title, sequel, reply) = match (decision.act, &fate) {
+        (QuarantineAct::Return, _) => {
+            ("Returned", "Its sender gets a notice with your server's reply.", None)
         }
-        QuarantineAct::Discard => (
-            "Deleted",
-            "deleted",
-            "It cannot be brought back. If you need it, ask the sender to send it again.",
+        (QuarantineAct::Discard, _) => {
+            ("Deleted", "It cannot be brought back. If you need it, ask the sender to send it again.", None)
+        }
+        (_, Some(Fate::Delivered)) => ("Released", "Your mail server has taken it.", None),
+        (_, Some(Fate::Waiting(reason))) => (
+            "Released",
+            "It has not reached your mail server yet. We keep it, and go on trying.",
+            reason.as_ref(),
+        ),
+        (_, Some(Fate::Returned(reply))) => (
+            "Not delivered",
+            "Your mail server did not take it, so it has gone back to its sender.",
+            reply.as_ref(),
+        ),
+        (_, Some(Fate::Deleted)) => {
+            ("Not delivered", "It was deleted before your mail server took it.", None)
+        }
+        (_, Some(Fate::Unknown) | None) => (
+            "Released",
+            "We no longer have it, and cannot look up now whether your mail server took it.",
+            None,
         ),
     };
     let body = html! {
-        p { "This message was " (verb) " " (ui::ago(decision.at.0)) " by " bdi { (decision.by) } "." }
+        p { "This message was " (participle(decision)) " " (ui::ago(decision.at.0)) " by " bdi { (decision.by) } "." }
         p { (sequel) }
+        @if let Some(reply) = reply { p { "The last attempt: " code { (reply) } } }
         (next_step)
     };
-    Screen::new(title, ui::card("", body)).narrow()
+    let screen = Screen::new(title, ui::card("", body)).narrow();
+    let is_under_way =
+        matches!(fate, Some(Fate::Waiting(_))) && clock::unix_s() < decision.at.plus(WATCHED_S).0;
+    if is_under_way { screen.refresh(REFRESH_S) } else { screen }
 }
 
 /// Renders the button that takes back a block which went with a deletion.
@@ -159,7 +201,8 @@ pub(super) fn unblock_form(cx: &Context) -> Markup {
     })
 }
 
-fn content(reading: &Reading) -> Markup {
+/// Renders a message's text and links, and the names of these `attachments`.
+pub(in crate::pages) fn content(reading: &Reading, attachments: &[String]) -> Markup {
     let list = |title: &str, lines: &[String]| {
         html! {
             @if !lines.is_empty() { h3 { (title) } ul.plain { @for line in lines { li { code { bdi { (line) } } } } } }
@@ -169,7 +212,7 @@ fn content(reading: &Reading) -> Markup {
         @if reading.text.is_empty() { p.muted { "It has no text." } } @else { pre.letter dir="auto" { (reading.text) } }
         @if reading.is_cut { p.muted { "The message goes on beyond this." } }
         (list("Its links lead to", &reading.links))
-        (list("Attachments", &reading.attachments))
+        (list("Attachments", attachments))
     }
 }
 
@@ -183,8 +226,13 @@ async fn show(cx: Context) -> PageResult {
         Found::Quarantined(found) => found,
         Found::Decided(decision) => {
             let can_unblock = cx.caller()?.can_unblock(cx.param("customer"), &decision);
-            return outcome(&decision, html! { @if can_unblock { (unblock_form(&cx)) } (ui::actions(back)) })
-                .ok();
+            let fate = cx.caller()?.fate(cx.param("customer"), cx.param("item"), &decision).await;
+            return outcome(
+                &decision,
+                fate,
+                html! { @if can_unblock { (unblock_form(&cx)) } (ui::actions(back)) },
+            )
+            .ok();
         }
         Found::Nothing => return Err(Failure::not_found()),
     };
@@ -209,11 +257,12 @@ async fn show(cx: Context) -> PageResult {
             }))
         }
         (card(&cx, &item))
-        @if let Some(reading) = &reading { (ui::card("Text", content(reading))) }
+        @if let Some(reading) = &reading { (ui::card("Text", content(reading, &reading.attachments))) }
         @else if let Some(why) = why_unread { p.muted { (why.to_string()) } }
+        @else if item.class == Class::Rejected && !caller.speaks_for_customer() { p.muted { (NOT_FOR_PROVIDERS) } }
         (ui::details("What the filter found", ui::facts(findings)))
     };
-    Screen::new("Quarantined message", body).actions(back).ok()
+    Screen::new(title(&item), body).actions(back).ok()
 }
 
 async fn act(cx: Context) -> PageResult {

@@ -2,7 +2,7 @@
 
 mod link;
 mod list;
-mod message;
+pub(super) mod message;
 
 use crate::routes::Routes;
 

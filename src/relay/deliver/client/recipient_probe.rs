@@ -318,6 +318,11 @@ fn blames_only_mailbox(reply: &ReceivedReply) -> bool {
         }
 }
 
+/// True if the reply with this `code` and whole `text` leaves no doubt that the mailbox does not exist.
+pub(crate) fn names_unknown_recipient(code: u16, text: &str) -> bool {
+    blames_only_mailbox(&ReceivedReply { code, lines: vec![text.get(4..).unwrap_or_default().into()] })
+}
+
 fn denies_relay(reply: &ReceivedReply) -> bool {
     // Postfix words an unknown mailbox as "unknown in relay recipient table".
     mentions(reply, &[" relay"]) && !mentions(reply, &["recipient table"])

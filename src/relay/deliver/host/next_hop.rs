@@ -11,7 +11,8 @@
 //!
 //! Whatever its route, mail is also held by `queue hold` and by `route pause`. In a fleet it
 //! is held while it is stranded, or its home has no lease. Mail for a domain that has gone to
-//! another customer has no next hop either, but it expires, so that its sender is told.
+//! another customer has no next hop either, but it expires, so that its sender is told. The same
+//! holds for mail that its server has rejected, and that is kept.
 //!
 //! Mail that was accepted under a route never falls back to the MX, because that may be this relay.
 
@@ -221,7 +222,7 @@ pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<Next
     let envelope = &message.envelope;
     let is_free = || !is_held_by_operator(queue, envelope, number) && !is_held_by_custody(queue, message);
     let recipient = envelope.recipients.get(number as usize).filter(|_| is_free())?;
-    if queue.has_other_owner(envelope, recipient.address.domain()) {
+    if envelope.is_rejected(number) || queue.has_other_owner(envelope, recipient.address.domain()) {
         return None;
     }
     let mut target = routed_hop(queue, envelope, recipient)?;
@@ -244,7 +245,7 @@ pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<Next
 
 /// True if any pending recipient is held.
 pub fn is_held(queue: &Queue, message: &Message) -> bool {
-    message.pending().any(|n| next_hop_of(queue, message, n).is_none())
+    message.pending().any(|n| !message.envelope.is_rejected(n) && next_hop_of(queue, message, n).is_none())
 }
 
 /// True if any recipient's route forbids plaintext, or is on hold and so unknown.

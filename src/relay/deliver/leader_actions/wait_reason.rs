@@ -12,6 +12,9 @@ use crate::schedule::{DownReason, Parties, Pause};
 /// The reason of a recipient that `queue hold` holds.
 pub(crate) const ON_HOLD: &str = "on hold until `queue release`";
 
+/// The reason of a recipient that its server has rejected.
+const REJECTED: &str = "rejected, and kept until `queue retry`";
+
 /// The reason of shared mail while no keeper grants a lease.
 pub(crate) const NO_LEASE: &str =
     "no other datacenter grants a lease or confirms results, and one of them may take it over";
@@ -63,6 +66,7 @@ fn hold_text(queue: &Queue, message: &Message, number: u16) -> Option<String> {
     match recipient.state {
         RecipientState::Pending if queue.hand_offs().contain(message.id, number) => Some(AWAITS_REPLY.into()),
         RecipientState::Pending if message.envelope.is_on_hold(number) => Some(ON_HOLD.into()),
+        RecipientState::Pending if message.envelope.is_rejected(number) => Some(REJECTED.into()),
         RecipientState::Pending => {
             let pause = queue.pause_covering(recipient.address.domain()).map(|(_, pause)| pause.to_string());
             let has_moved = queue.has_other_owner(&message.envelope, recipient.address.domain());

@@ -283,8 +283,8 @@ fn outcome_of(result: &AttemptResult, findings: &Findings) -> Option<Outcome> {
     let code = result.diagnostic.code;
     Some(match result.status {
         DeliveryStatus::Delivered => Outcome::Delivered,
-        DeliveryStatus::Failed if findings.took_recipient => Outcome::RejectedContent,
-        DeliveryStatus::Failed => Outcome::Rejected,
+        DeliveryStatus::Failed | DeliveryStatus::Kept if findings.took_recipient => Outcome::RejectedContent,
+        DeliveryStatus::Failed | DeliveryStatus::Kept => Outcome::Rejected,
         DeliveryStatus::Deferred if code.is_local_fault() => return None,
         DeliveryStatus::Deferred if findings.refuses_all || code == DiagnosticCode::Reply(530) => {
             Outcome::Refused

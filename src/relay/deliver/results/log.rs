@@ -40,7 +40,9 @@ pub(crate) fn log_results(
     for result in results {
         let (status, decider) = match result.status {
             DeliveryStatus::Delivered => (Status::Sent, Decider::Delivery),
-            DeliveryStatus::Deferred | DeliveryStatus::Delayed => (Status::Deferred, Decider::Delivery),
+            DeliveryStatus::Deferred | DeliveryStatus::Delayed | DeliveryStatus::Kept => {
+                (Status::Deferred, Decider::Delivery)
+            }
             DeliveryStatus::Failed | DeliveryStatus::Removed => (Status::Bounced, Decider::Delivery),
             DeliveryStatus::Expired => (Status::Bounced, Decider::Lifetime),
         };

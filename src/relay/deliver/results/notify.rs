@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | failed | a recipient is rejected or expires | `NOTIFY=FAILURE`, or gave no `NOTIFY` |
 //! | delayed | the message has waited for `[queue] delay_notice`; only once | `NOTIFY=DELAY` |
+//! | delayed | a recipient is rejected and kept, and the sender is verified | `NOTIFY=DELAY`, or gave no `NOTIFY` |
 //! | relayed | a host without DSN took the message | `NOTIFY=SUCCESS` |
 //! | delivered | an LMTP store took the message | `NOTIFY=SUCCESS` |
 //!
@@ -97,7 +98,7 @@ impl Notifier {
         let kind = match action {
             DsnAction::Failed => NoticeKind::NonDelivery,
             DsnAction::Relayed | DsnAction::Delivered => NoticeKind::Success,
-            DsnAction::Delayed => NoticeKind::Delay,
+            DsnAction::Delayed | DsnAction::Kept => NoticeKind::Delay,
         };
         log(MailEvent::Notice { id, kind, notice: dsn.id });
         Some((dsn, body))
@@ -120,7 +121,7 @@ impl Notifier {
             remote: remote.map(|host| host.name.clone()),
             reply: result.diagnostic.text.clone(),
             is_hosts_word: is_reply,
-            until: (action == DsnAction::Delayed).then(|| self.retry_until(envelope, result.recipient)),
+            until: action.is_delay().then(|| self.retry_until(envelope, result.recipient)),
         }
     }
 
@@ -147,7 +148,7 @@ impl Notifier {
             is_forwarded || !to.relay_allowed || to.address.to_string().eq_ignore_ascii_case(postmaster)
         };
         // Expiry and an operator's bounce are exempt, because their DSN replaces the message.
-        (source.session != NO_SESSION || action == DsnAction::Delayed)
+        (source.session != NO_SESSION || action.is_delay())
             && results.iter().all(|result| is_public(&envelope.recipients[result.recipient as usize]))
     }
 

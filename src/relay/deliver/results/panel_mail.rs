@@ -1,4 +1,4 @@
-//! Replicates the attempts at customers' test mails, and the bounces of invitations, for the panel.
+//! Replicates the attempts at customers' test mails, and the bounces of all the panel's mail.
 //!
 //! An attempt is noted before its result is settled. A leader that dies in between leaves the mail
 //! queued, so the next leader's attempt is noted instead.
@@ -14,6 +14,7 @@ use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_events::maillog::sanitize;
 use holdfast_tenancy::invitation;
 use holdfast_tenancy::test_mail::{Attempt, TestMailState, exist_for, note_attempt};
+use holdfast_tenancy::undelivered::Undelivered;
 
 use super::notify::Notifier;
 use super::record_change::{self, Written};
@@ -33,7 +34,7 @@ pub(super) fn may_concern(message: &Message, result: &AttemptResult, source: &At
         && (message.envelope.extensions.guarded || (source.host.is_none() && result.is_deferred()))
 }
 
-/// Notes `result` for the test mails or the invitation that it concerns.
+/// Notes `result` for the test mails or the address that it concerns.
 pub(super) fn note<'a>(
     context: &'a DeliveryContext,
     notifier: &'a Notifier,
@@ -42,9 +43,13 @@ pub(super) fn note<'a>(
     source: &'a AttemptSource,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        let domain = message.envelope.recipients[result.recipient as usize].address.domain();
-        let is_bounce = result.status == DeliveryStatus::Failed && message.envelope.sender.0.is_some();
-        if !is_bounce && !exist_for(&lock(&context.queue), domain) {
+        let to = &message.envelope.recipients[result.recipient as usize].address;
+        let domain = to.domain();
+        let is_ours = message.envelope.is_from_panel();
+        let is_bounce = is_ours && matches!(result.status, DeliveryStatus::Failed | DeliveryStatus::Expired);
+        let is_repair =
+            is_ours && result.is_delivered() && Undelivered::is_failing(&lock(&context.queue), to);
+        if !is_bounce && !is_repair && !exist_for(&lock(&context.queue), domain) {
             return;
         }
         let attempt = attempt(context.cluster.id(), result, source);
@@ -53,6 +58,9 @@ pub(super) fn note<'a>(
             let Some(change) = record_change::prepare(context, notifier.new_id(), &mut |tx| {
                 if is_bounce {
                     invitation::note_bounce(tx, message)?;
+                    Undelivered::note_bounce(tx, to, &result.diagnostic.text)?;
+                } else if is_repair {
+                    Undelivered::note_delivery(tx, to)?;
                 }
                 note_attempt(tx, domain, message, &attempt)
             }) else {
@@ -76,7 +84,7 @@ fn attempt(node: u64, result: &AttemptResult, source: &AttemptSource) -> Attempt
         result: match result.status {
             DeliveryStatus::Delivered => TestMailState::Delivered,
             DeliveryStatus::Deferred | DeliveryStatus::Delayed => TestMailState::Waiting,
-            DeliveryStatus::Failed => TestMailState::Rejected,
+            DeliveryStatus::Failed | DeliveryStatus::Kept => TestMailState::Rejected,
             DeliveryStatus::Expired => TestMailState::Expired,
             DeliveryStatus::Removed => TestMailState::Unknown,
         },

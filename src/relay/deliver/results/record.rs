@@ -132,7 +132,7 @@ impl Results {
         for (action, mut results) in by_action {
             let fence = match action {
                 None | Some(DsnAction::Relayed | DsnAction::Delivered) => Fence::Any,
-                Some(DsnAction::Failed | DsnAction::Delayed) => Fence::Term(term),
+                Some(DsnAction::Failed | DsnAction::Delayed | DsnAction::Kept) => Fence::Term(term),
             };
             // Every recipient is named in a DSN, so many recipients need several.
             let per_entry = if action.is_some() { RECIPIENTS_NAMED_MAX } else { usize::MAX };
@@ -180,6 +180,9 @@ fn dsn_action(message: &Message, result: &AttemptResult, source: &AttemptSource)
     match result.status {
         DeliveryStatus::Failed | DeliveryStatus::Expired => Some(DsnAction::Failed),
         DeliveryStatus::Delayed => Some(DsnAction::Delayed),
+        DeliveryStatus::Kept => {
+            message.envelope.reports_rejection(result.recipient).then_some(DsnAction::Kept)
+        }
         DeliveryStatus::Delivered
             if !host_notifies && message.envelope.dsn(result.recipient).wants_success() =>
         {

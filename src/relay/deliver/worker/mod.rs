@@ -13,6 +13,7 @@
 //! several are. A message that was deferred so for hours may wait `retry_max` after the block ends.
 
 mod claims;
+mod keeping;
 mod next_hosts;
 mod rejections;
 
@@ -566,6 +567,7 @@ impl Worker<'_> {
     ) -> Option<Retry> {
         let id = message.id;
         debug_assert!(!results.is_empty(), "claimed recipients without a result would never be released");
+        self.keep_rejected(message, &mut results);
         self.results.expire_excess_backscatter(message, attempts, &mut results);
         let next = FollowUp::of(&results, parts);
         // Settle before releasing, so the recipients are never free for another claim.

@@ -55,13 +55,14 @@ fn p1_the_primary_burns() {
     assert!(summary.accepted > 100 && summary.noticed > 0, "{summary}");
 }
 
-/// The same with quarantined mail in each datacenter, about which people decide meanwhile.
+/// The same with quarantined and rejected mail in each datacenter, about which people decide meanwhile.
 #[test]
 fn p1_quarantine_outlasts_a_burnt_primary() {
     let choose = |world: &mut World| {
         lock(&world.ledger).judges_mail = true;
         world.go_on(Duration::from_secs(5)).unwrap();
         assert!(lock(&world.running()[&4].queue).quarantine_usage(None).items > 20);
+        assert!(lock(&world.running()[&4].queue).rejected_usage(None).items > 0);
         vec![(Episode::Burn, 0)]
     };
     seeded(1, move || run(1, choose)).unwrap();

@@ -23,7 +23,7 @@ const OWNED: [&str; 11] = [
     "message",
 ];
 /// Placeholders for what is public, a secret in itself, or a name within a domain.
-const UNOWNED: [&str; 6] = ["login", "ip", "topic", "token", "mailbox", "sender"];
+const UNOWNED: [&str; 7] = ["login", "number", "ip", "topic", "token", "mailbox", "sender"];
 
 #[test]
 fn the_objects_of_others_are_absent_on_every_route() {

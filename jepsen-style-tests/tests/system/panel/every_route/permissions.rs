@@ -163,12 +163,10 @@ fn last_changes(world: &World) -> [String; 3] {
     [world.tenant.path.as_str(), &world.reseller.path, "/staff"].map(|scope| {
         let newest =
             world.panel.api().get(&format!("{scope}/activity?kind=change&limit=20")).assert_ok().json();
-        // The service tells of a planned address, and applies defaults, some seconds later.
+        // The service sends notifications, and applies defaults, some seconds later.
         let entries = newest["items"].as_array().unwrap().iter().map(|it| it.to_string());
         entries
-            .filter(|it| {
-                !it.contains("Told the contacts: We will deliver") && !it.contains("Applied the defaults")
-            })
+            .filter(|it| !it.contains("Told the ") && !it.contains("Applied the defaults"))
             .take(2)
             .collect()
     })

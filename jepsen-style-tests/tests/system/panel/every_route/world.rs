@@ -1,6 +1,7 @@
 //! A cluster with one object of each kind that a route can name.
 
 use std::process::Command;
+use std::sync::OnceLock;
 
 use jepsen_style_tests::panel::{Api, PASSWORD, Panel, Reseller, Response, Tenant, Totp};
 use jepsen_style_tests::peers::odd_issuer::{CONTINUE, OddIssuer};
@@ -25,6 +26,8 @@ pub struct World {
     /// An unmarked superuser. Only US persons could revoke the keys of a marked one.
     key_maker: Api,
     issuer: OddIssuer,
+    /// The id of a message that waits for `info`, once a row has needed one.
+    waiting: OnceLock<String>,
 }
 
 impl World {
@@ -60,9 +63,21 @@ impl World {
         for column in columns.chars() {
             callers.push(Caller::create(&panel, &tenant, &reseller, column, &callers));
         }
-        let world = World { panel, tenant, reseller, callers, own, staff, resold, key_maker, issuer };
+        let world = World {
+            panel,
+            tenant,
+            reseller,
+            callers,
+            own,
+            staff,
+            resold,
+            key_maker,
+            issuer,
+            waiting: OnceLock::new(),
+        };
         let administrator = world.panel.api_with(&world.caller('A').key);
         administrator.patch(&world.tenant.path, json!({ "support_access_days": 1 })).assert_ok();
+        administrator.patch(&world.tenant.domain_path, json!({ "read_waiting": true })).assert_ok();
         world.confirm_issuer();
         for (page, body) in [
             ("content", json!({ "content_access_days": "1" })),
@@ -175,6 +190,14 @@ impl World {
                 vec![("domain", domain)]
             }
             "item" => vec![("item", panel.quarantine(&format!("info@{}", tenant.domain), "Spare"))],
+            "waiting" => {
+                let send =
+                    || panel.send_refused(tenant, &format!("info+slow@{}", tenant.domain), "450 4.2.1 Busy");
+                vec![("message", self.waiting.get_or_init(send).clone())]
+            }
+            "rejected" => {
+                vec![("item", panel.rejected_item(tenant, &format!("info+full@{}", tenant.domain)))]
+            }
             "sender" => {
                 let mailbox = format!("{}/mailboxes/info", tenant.domain_path);
                 for owner in [&tenant.domain_path, &mailbox, &self.reseller.path] {
@@ -235,6 +258,7 @@ pub fn furnish(panel: &Panel, tenant: &Tenant) -> Values {
         .assert_ok();
     Values::from([
         ("message", item.1.trim_end_matches("-0").into()),
+        ("number", "1".into()),
         ("topic", "log".into()),
         ("fed", format!("fed.{}", tenant.domain)),
         ("directory", panel.idle_directory(tenant, &format!("fed.{}", tenant.domain))),

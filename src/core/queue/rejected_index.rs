@@ -1,0 +1,107 @@
+//! Pure. The rejected recipients of one store, by domain. Each node derives it from its rows.
+
+use std::collections::BTreeMap;
+
+use super::message::Message;
+use super::quarantine::act::ItemId;
+use super::quarantine::index::{Usage, charge};
+
+/// The rejected recipients of one domain.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub struct DomainRejections {
+    /// Each recipient, with the Unix time from which it has waited.
+    items: BTreeMap<ItemId, u64>,
+    /// The sum of [`charge`] over their messages.
+    bytes: u64,
+}
+
+impl DomainRejections {
+    /// Returns their number and size.
+    pub fn usage(&self) -> Usage {
+        Usage { items: self.items.len() as u64, bytes: self.bytes }
+    }
+
+    /// Returns the Unix time from which the first has waited.
+    pub fn oldest_unix_s(&self) -> Option<u64> {
+        self.items.values().next().copied()
+    }
+
+    /// Lists them, oldest first.
+    pub fn items(&self) -> impl Iterator<Item = ItemId> {
+        self.items.keys().copied()
+    }
+}
+
+/// The index.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub struct RejectedIndex {
+    domains: BTreeMap<String, DomainRejections>,
+    total: Usage,
+}
+
+/// Sorts the rejected recipients of `message` by domain. With `only`, other domains' lists are empty.
+fn by_domain(message: &Message, only: Option<usize>) -> BTreeMap<&str, Vec<u16>> {
+    let mut all = BTreeMap::<_, Vec<u16>>::new();
+    for number in message.rejected() {
+        let domain = message.envelope.recipients[usize::from(number)].address.domain();
+        let is_wanted = only.is_none_or(|only| only == usize::from(number));
+        all.entry(domain).or_default().extend(is_wanted.then_some(number));
+    }
+    all
+}
+
+impl RejectedIndex {
+    /// Lists the rejected recipients of `message`: all, or the `only` one.
+    pub(super) fn add(&mut self, message: &Message, only: Option<usize>) {
+        let bytes = charge(message.size, message.envelope.recipients.len());
+        for (name, numbers) in by_domain(message, only) {
+            let domain = self.domains.entry(name.into()).or_default();
+            domain.bytes += bytes;
+            self.total = self.total + Usage { items: numbers.len() as u64, bytes };
+            for recipient in numbers {
+                let since = message.envelope.waiting_since_unix_s(recipient);
+                domain.items.insert(ItemId { message: message.id, recipient }, since);
+            }
+        }
+    }
+
+    /// Undoes [`RejectedIndex::add`].
+    pub(super) fn remove(&mut self, message: &Message, only: Option<usize>) {
+        let bytes = charge(message.size, message.envelope.recipients.len());
+        for (name, numbers) in by_domain(message, only) {
+            let Some(domain) = self.domains.get_mut(name) else { continue };
+            domain.bytes -= bytes;
+            self.total.bytes -= bytes;
+            self.total.items -= numbers.len() as u64;
+            for recipient in numbers {
+                domain.items.remove(&ItemId { message: message.id, recipient });
+            }
+            if domain.items.is_empty() {
+                self.domains.remove(name);
+            }
+        }
+    }
+
+    /// Returns the rejected recipients of a domain, if it has any.
+    pub fn of(&self, domain: &str) -> Option<&DomainRejections> {
+        self.domains.get(domain)
+    }
+
+    /// Lists the domains that have any, by name.
+    pub fn domains(&self) -> impl Iterator<Item = (&str, &DomainRejections)> {
+        self.domains.iter().map(|(name, it)| (name.as_str(), it))
+    }
+
+    /// Returns the number and size of one domain's, or of all.
+    pub fn usage(&self, domain: Option<&str>) -> Usage {
+        domain.map_or(self.total, |name| self.of(name).map(DomainRejections::usage).unwrap_or_default())
+    }
+
+    /// Asserts that the index is that of `messages`, the whole store.
+    #[cfg(any(test, feature = "sim"))]
+    pub(super) fn check(&self, messages: &[Message]) {
+        let mut rebuilt = RejectedIndex::default();
+        messages.iter().for_each(|message| rebuilt.add(message, None));
+        assert_eq!(*self, rebuilt);
+    }
+}
