@@ -162,7 +162,7 @@ impl Panel {
             "customer": tenant.id,
             "domain": tenant.domain,
             "message": self.send_refused(&tenant, "slow@ward.example", "450 4.2.1 Busy"),
-            "number": 1,
+            "number": "1",
             "item": self.rejected_item(&tenant, "full@ward.example"),
         });
         json!({ "key": api.key, "ids": ids })

@@ -82,13 +82,17 @@ fn p1_after_each_repair_of_a_real_postfix_every_message_arrives_once() {
             let replies = items.as_array().unwrap().iter().filter_map(|it| it["last_reply"].as_str());
             replies.filter(|it| it.contains(reply)).count() == 3
         });
+        // A server that refuses every recipient counts as down, so its mail waits and needs no button.
+        let is_kept = name != "Relay";
+        if is_kept {
+            wait_rejected(&panel, &acme, 3);
+        }
         let page = admin.open(&path("/queue")).assert_text(reply);
         println!("{name}: {}", page.text());
 
         drop(server);
         server = postfix("").unwrap();
-        // A server that refuses every recipient counts as down, so its mail waits and needs no button.
-        if name != "Relay" {
+        if is_kept {
             admin
                 .submit(page.assert_text("Rejected by your server").form("Deliver again"))
                 .assert_text("3 messages");
