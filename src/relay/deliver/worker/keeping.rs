@@ -54,6 +54,8 @@ impl Worker<'_> {
             let settings = &config.settings;
             let spare_bytes =
                 self.context.cluster.free_bytes().saturating_sub(settings.reserve_bytes.saturating_mul(2));
+            // A low disk must not bounce the first rejections, whose mail is stored already.
+            let spare_bytes = spare_bytes.max(settings.reserve_bytes);
             let room = Room { max_bytes: settings.rejected_bytes_max, spare_bytes };
             let domain = message.envelope.recipients[usize::from(result.recipient)].address.domain();
             let bytes = charge(message.size, message.envelope.recipients.len());
