@@ -57,10 +57,16 @@ impl Choice {
             }
             _ => {}
         }
-        let (left_out, chosen): (Vec<_>, Vec<_>) =
-            chosen.into_iter().partition(|it| skipped.contains(&&*it.state));
-        left_out.iter().for_each(|it| eprintln!("note: {} is {}, and is left out", it.name, it.state));
-        Ok(chosen.into_iter().map(|it| it.name.clone()).collect())
+        let mut names = Vec::new();
+        for line in chosen {
+            let state = current_state(given, line);
+            if skipped.contains(&&*state) {
+                eprintln!("note: {} is {state}, and is left out", line.name);
+            } else {
+                names.push(line.name.clone());
+            }
+        }
+        Ok(names)
     }
 
     /// Shows each result. Fails if any cluster's step has.
@@ -85,6 +91,15 @@ impl Choice {
         failures.iter().for_each(|error| eprintln!("holdfast: {error:#}"));
         last.map_or(Ok(()), Err)
     }
+}
+
+/// Returns a cluster's state. An invited one is asked itself, because the others hear of its joining a moment later.
+fn current_state(given: &Access, line: &ClusterLine) -> String {
+    let own_word = || {
+        let status = ask(&cluster_named(given, &line.name).ok()?, ShowFleet {}).ok()?;
+        Some(status.cluster(&line.name)?.state.clone())
+    };
+    (line.state == "invited").then(own_word).flatten().unwrap_or_else(|| line.state.clone())
 }
 
 pub(super) fn open(choice: &Choice, force: bool, given: &Access) -> anyhow::Result<()> {
