@@ -161,7 +161,9 @@ fn restore_older(panel: &mut Panel, customers: &[Customer], days: u64) -> Result
     if !restored.status.success() {
         return Err(String::from_utf8_lossy(&restored.stderr).into());
     }
-    Ok(vec![("Restore, s", began.elapsed().as_secs_f64()), ("Its peak memory, MiB", peak_mib(&pids(panel)))])
+    let restore_s = began.elapsed().as_secs_f64();
+    panel.nodes.insist(&["restore", "--finish"]);
+    Ok(vec![("Restore, s", restore_s), ("Its peak memory, MiB", peak_mib(&pids(panel)))])
 }
 
 /// Gives each of two customers, `/customers/ID`, 400 days with 5,793 entries of activity. It needs empty disks for that.

@@ -54,6 +54,7 @@ fn p1_a_run_outlives_its_leader_and_the_settings_outlive_all_disks() {
     panel.nodes.wait_healthy();
     panel.nodes.wait_level(DIRECTORIES_LEVEL);
     said(&panel, &format!("restore {file} --yes"));
+    said(&panel, "restore --finish");
     wait_for("the next run", PATIENCE, || reply(&panel, "p21@alias.example") == 250);
     assert_eq!(reply(&panel, "p22@alias.example"), 550);
     pass(&issuer, &panel.browser(), &login, "ann").assert_text("ann@people.example");

@@ -95,6 +95,8 @@ fn operators_change_and_remove_routes_through_a_replica() {
     fleet.run("fra", &format!("restore {} --yes --from-cluster {old_id}", backup.display()));
     fleet.run("fra", "fleet init fra");
     wait_replies(&fleet, "fra", "ann", 250);
+    wait_replies(&fleet, "fra", "eve", 451);
+    fleet.run("fra", "restore --finish");
     wait_replies(&fleet, "fra", "eve", 550);
 }
 
