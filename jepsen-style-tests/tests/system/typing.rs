@@ -44,7 +44,7 @@ fn selectors_are_parsed_as_what_they_are() {
         assert_eq!(listed.lines().count(), count, "{option} {value}");
     }
     for (option, value, words) in [
-        ("--state", "defered", "active, deferred or held"),
+        ("--state", "defered", "active, deferred, held or rejected"),
         ("--from", "shop", "is no sender"),
         ("--from", " ", "is no sender"),
         ("--to-domain", "info@test.example", "is no domain"),
