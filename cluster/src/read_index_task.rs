@@ -16,8 +16,10 @@ use crate::sync::lock;
 
 /// Interval between a follower's requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// The interval until the state is first known to be complete.
-const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// The interval until the state is first known to be complete, or a new leader first answers.
+const QUICK_POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// Time for which a new leader is asked that often. One that cannot be called is not pressed longer.
+const NEW_LEADER_AWAITED_FOR: Duration = Duration::from_secs(1);
 /// Time allowed for the leader's answer.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(700);
 
@@ -89,9 +91,14 @@ impl Cluster {
 }
 
 /// Polls the leader over a dedicated connection, so bodies cause no delay. Reconnects on failure.
+///
+/// Each new leader is asked at once. Leaders that die between two polls would otherwise look like one
+/// that never holds its lease, and a healthy node would defer mail.
 pub(crate) async fn poll_leader(cluster: Cluster) {
     let mut leader = None;
     let mut has_caught_up = false;
+    let mut role = cluster.role_watch();
+    let mut awaited_until = clock::now();
     loop {
         let asked = clock::now();
         let entries = match cluster.applied_as_leader() {
@@ -109,7 +116,11 @@ pub(crate) async fn poll_leader(cluster: Cluster) {
             // What was settled while this node was down has waited long enough (P3).
             cluster.hurry_erasure();
         }
-        tokio::time::sleep(if complete.is_some() { POLL_INTERVAL } else { STARTUP_POLL_INTERVAL }).await;
+        let is_urgent = complete.is_none() || entries.is_none() && clock::now() < awaited_until;
+        let pause = if is_urgent { QUICK_POLL_INTERVAL } else { POLL_INTERVAL };
+        if tokio::time::timeout(pause, role.changed()).await.is_ok() {
+            awaited_until = clock::now() + NEW_LEADER_AWAITED_FOR;
+        }
     }
 }
 

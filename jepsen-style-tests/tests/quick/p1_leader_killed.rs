@@ -87,8 +87,6 @@ fn p1_p4_p5_ten_leaders_killed_under_load() {
             })
         });
         let victim = nodes.wait_leader();
-        // Followers ask for the lease every 300 ms, and rightly defer mail if they find none for 3 s.
-        std::thread::sleep(Duration::from_millis(600));
         shared.victim.store(victim, Ordering::SeqCst);
         shared.open.store(0, Ordering::SeqCst);
         shared.hold.store(true, Ordering::SeqCst);
