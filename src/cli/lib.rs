@@ -308,7 +308,7 @@ fn check(file: &Path) -> anyhow::Result<ExitCode> {
     let config = Config::load_strict(file)?;
     let report = doctor::examine_start(file, &config)?;
     if report.obstacles.is_empty() {
-        println!("{}", config.effective().trim_end());
+        println!("{}", config.shown().trim_end());
     }
     report.warnings.iter().for_each(|warning| eprintln!("holdfast: warning: {warning}"));
     report.obstacles.iter().for_each(|why| eprintln!("holdfast: the node would not start: {why}"));

@@ -146,7 +146,10 @@ mod tests {
         assert_eq!(parse(&toml::to_string(&table).unwrap()).unwrap().effective(), reference.effective());
         // A node file from before the panel keeps its hash.
         table.remove("panel");
-        assert_eq!(parse(&toml::to_string(&table).unwrap()).unwrap().hash(), reference.hash());
+        let relay = parse(&toml::to_string(&table).unwrap()).unwrap();
+        assert_eq!(relay.hash(), reference.hash());
+        assert!(!relay.shown().contains("panel") && reference.shown().contains("[panel]"));
+        assert_eq!(parse(&relay.shown()).unwrap().effective(), relay.effective());
     }
 
     #[test]

@@ -238,6 +238,17 @@ impl Config {
         toml::to_string(self).expect("every setting has a form in TOML")
     }
 
+    /// The same for people. A `[panel]` in which nothing is set is left out.
+    pub fn shown(&self) -> String {
+        let text = self.effective();
+        let unset = toml::to_string(&PanelSection::default()).expect("every setting has a form in TOML");
+        if toml::to_string(&self.panel).is_ok_and(|own| own == unset) {
+            text.replace(&format!("\n[panel]\n{unset}"), "")
+        } else {
+            text
+        }
+    }
+
     /// Lists the settings behind [`Config::hash`] by name.
     pub fn shared_settings(&self) -> BTreeMap<String, String> {
         let c = &self.cluster;
