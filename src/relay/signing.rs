@@ -28,12 +28,17 @@ pub struct Signing {
     keyring: Keyring,
     /// The unwrapped keys by their names, because parsing takes longer than signing.
     parsed: Mutex<BTreeMap<String, (WrappedKey, Arc<SigningKey>)>>,
-    /// The state of the operator's keys at the last look, and why one of them did not open.
-    operator_keys: Mutex<(KeysVersion, Option<String>)>,
+    operator_keys: Mutex<OperatorKeys>,
 }
 
-/// The number of the operator's domains, and the log index of the last change among them.
-type KeysVersion = (usize, u64);
+/// What was wrong with the operator's keys at the last look.
+#[derive(Clone, Default)]
+struct OperatorKeys {
+    /// The number of the operator's domains, and the log index of the last change among them.
+    version: (usize, u64),
+    why_locked: Option<String>,
+    why_unverifiable: Option<String>,
+}
 
 /// The key that signs now.
 pub struct ActiveKey {
@@ -111,18 +116,38 @@ impl Signing {
 
     /// Returns why this node cannot unwrap an active key, which shows a wrong `key_file` before any mail does.
     pub fn why_locked(&self, queue: &Queue) -> Option<String> {
-        let why_of = |owner: Key<DkimKeys>| {
-            self.unwrap_key(&owner, read_keys(queue, &owner).ok()?.find(KeyState::Active)?).err()
-        };
+        let service = self.signs_own_mail().then(|| DkimKeys::of_service(&self.domain));
+        service.and_then(|it| self.why_locked_at(queue, &it)).or(self.operator_keys(queue).why_locked)
+    }
+
+    /// Returns why receivers cannot verify the mail of one of the operator's domains.
+    pub fn why_unverifiable(&self, queue: &Queue) -> Option<String> {
+        self.operator_keys(queue).why_unverifiable
+    }
+
+    fn why_locked_at(&self, queue: &Queue, owner: &Key<DkimKeys>) -> Option<String> {
+        self.unwrap_key(owner, read_keys(queue, owner).ok()?.find(KeyState::Active)?).err()
+    }
+
+    fn operator_keys(&self, queue: &Queue) -> OperatorKeys {
         let domains = || DkimKeys::operator_domains(queue);
         let version = (domains().count(), domains().map(|(_, changed)| changed).max().unwrap_or(0));
+        let why_unverifiable = |(domain, _)| {
+            let name =
+                read_keys(queue, &DkimKeys::of_operator(domain)).ok()?.unpublished()?.record_name(domain);
+            Some(format!("DNS lacks the record {name}, which `holdfast dkim show --domain {domain}` prints"))
+        };
         let mut known = lock(&self.operator_keys);
         // Each status report asks, and there may be a thousand domains.
-        if known.0 != version {
-            *known = (version, domains().find_map(|(domain, _)| why_of(DkimKeys::of_operator(domain))));
+        if known.version != version {
+            *known = OperatorKeys {
+                version,
+                why_locked: domains()
+                    .find_map(|(it, _)| self.why_locked_at(queue, &DkimKeys::of_operator(it))),
+                why_unverifiable: domains().find_map(why_unverifiable),
+            };
         }
-        let service = self.signs_own_mail().then(|| DkimKeys::of_service(&self.domain));
-        service.and_then(why_of).or_else(|| known.1.clone())
+        known.clone()
     }
 
     /// Returns the private half of `key` in PKCS #8.

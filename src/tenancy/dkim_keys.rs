@@ -192,6 +192,11 @@ impl DkimKeys {
         self.keys.iter().find(|key| key.state == state)
     }
 
+    /// Returns the active key, if DNS lacked its record at the last look.
+    pub fn unpublished(&self) -> Option<&DkimKey> {
+        self.find(KeyState::Active).filter(|key| key.missing_since.is_some())
+    }
+
     /// Notes whether DNS has the record of the key `selector`. A pending one may then become active.
     pub fn note_record(&mut self, selector: &str, is_found: bool, now: Timestamp) {
         for key in

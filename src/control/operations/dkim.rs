@@ -193,25 +193,26 @@ impl Operations {
         if known.keys.is_empty() {
             return self.take_first_key(signing, job).await;
         }
-        self.advance_keys(&record, &signing.domain, &known).await
+        self.advance_keys(&record, &signing.domain, &known, &[KeyState::Pending]).await
     }
 
-    /// Looks for the record of the pending one among the `known` keys, and forgets old keys.
+    /// Looks for the records of the `known` keys that are in `states`, and forgets old keys.
     pub(super) async fn advance_keys(
         &self,
         record: &Key<DkimKeys>,
         domain: &str,
         known: &DkimKeys,
+        states: &[KeyState],
     ) -> Result<(), OperationError> {
-        let mut found = None;
-        if let Some(key) = known.find(KeyState::Pending) {
+        let mut found = Vec::new();
+        for key in states.iter().filter_map(|state| known.find(*state)) {
             let config = self.delivery.config();
             let zone = self.own_zone(&config, domain).await;
-            found = Some(&key.selector).zip(look_up(&zone, domain, key).await.published);
+            found.extend(Some(&key.selector).zip(look_up(&zone, domain, key).await.published));
         }
         let advance = |keys: &mut DkimKeys| {
             let now = clock::wall().into();
-            found.into_iter().for_each(|(selector, is_found)| keys.note_record(selector, is_found, now));
+            found.iter().for_each(|(selector, is_found)| keys.note_record(selector, *is_found, now));
             keys.forget_old(now);
             Ok(())
         };

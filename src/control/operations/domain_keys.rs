@@ -1,6 +1,7 @@
 //! The DKIM keys of the operator's own domains, which sign the mail of clients that may relay.
 //!
 //! They pass through the same states as the service's keys: a key signs once DNS has its record.
+//! If that record goes, the key signs on, and every node reports a problem.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,10 +23,12 @@ use super::error::OperationError;
 
 /// Domains that are looked up at once.
 const LOOKUPS_MAX: usize = 16;
-/// Longest pause between looks for a pending key's record. It grows with the key's age.
-const PENDING_PAUSE_MAX_S: u64 = 60;
-/// Pause between looks for keys that can be forgotten.
-const IDLE_PAUSE_S: u64 = 3600;
+/// The keys whose records are watched.
+const WATCHED: [KeyState; 2] = [KeyState::Active, KeyState::Pending];
+/// Longest pause between looks for a record that is missing. It grows with the time since the last change.
+const MISSING_PAUSE_MAX_S: u64 = 60;
+/// The same while nothing is missing.
+const IDLE_PAUSE_MAX_S: u64 = 600;
 /// Longest domain, so that a selector and `_domainkey` fit before it in a DNS name.
 const DOMAIN_BYTES_MAX: usize = 200;
 
@@ -116,7 +119,7 @@ impl Operations {
         let key = self.delivery.config().signing.wrap(&record, selector.to_ascii_lowercase(), &key);
         let key = key.map_err(OperationError::Unavailable)?;
         self.change_keys(&record, &|keys| keys.import(key.clone()).map_err(OperationError::Refused)).await?;
-        self.advance_keys(&record, domain, &self.read_domain(domain)?).await?;
+        self.advance_keys(&record, domain, &self.read_domain(domain)?, &WATCHED).await?;
         self.report_domain(domain).await
     }
 
@@ -155,7 +158,7 @@ impl Operations {
         Ok(domain)
     }
 
-    /// Looks for the pending keys' records, and forgets old keys, while this node leads. Never ends.
+    /// Looks for the keys' records, and forgets old keys, while this node leads. Never ends.
     pub(crate) async fn watch_domain_keys(self: Arc<Self>, job: BackgroundJob) {
         // The time of each domain's next look, by its name and the log index of its last change.
         let mut schedule = BTreeMap::<(String, u64), u64>::new();
@@ -175,7 +178,7 @@ impl Operations {
             let pauses = join_all(due.iter().map(|((name, _), _)| self.advance_domain(name))).await;
             for ((_, due_s), pause_s) in due.into_iter().zip(pauses) {
                 let pause_s = pause_s.map_err(|why| job.note(&ServiceError::from(why)));
-                *due_s = now_s + pause_s.unwrap_or(PENDING_PAUSE_MAX_S);
+                *due_s = now_s + pause_s.unwrap_or(MISSING_PAUSE_MAX_S);
             }
         }
     }
@@ -183,8 +186,10 @@ impl Operations {
     /// Advances the keys of `domain`, and returns the seconds until the next look.
     async fn advance_domain(&self, domain: &str) -> Result<u64, OperationError> {
         let known = self.read_domain(domain)?;
-        self.advance_keys(&DkimKeys::of_operator(domain), domain, &known).await?;
-        let age_s = known.find(KeyState::Pending).map(|key| clock::unix_s().saturating_sub(key.since.0));
-        Ok(age_s.map_or(IDLE_PAUSE_S, |age_s| (age_s / 60).min(PENDING_PAUSE_MAX_S)))
+        self.advance_keys(&DkimKeys::of_operator(domain), domain, &known, &WATCHED).await?;
+        let changed_at = known.keys.iter().map(|key| key.missing_since.unwrap_or(key.since)).max();
+        let age_s = clock::unix_s().saturating_sub(changed_at.unwrap_or_default().0);
+        let is_missing = known.find(KeyState::Pending).is_some() || known.unpublished().is_some();
+        Ok((age_s / 60).min(if is_missing { MISSING_PAUSE_MAX_S } else { IDLE_PAUSE_MAX_S }))
     }
 }

@@ -72,6 +72,9 @@ pub struct NodeStatus {
     /// The reason why it could not sign a customer's mail in the last minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signing_failure: Option<String>,
+    /// The reason why receivers cannot verify what it signs for one of the operator's domains.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why_unverifiable: Option<String>,
     /// Settings with which the node runs, but which are surely a mistake.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub risks: Vec<String>,
@@ -259,7 +262,10 @@ impl NodeStatus {
         let unsigned = unsigned.chain(
             self.signing_failure.iter().map(|why| format!("it defers mail that it cannot sign: {why}")),
         );
-        let others = self.reload_failures.iter().chain(&self.fleet_problems).cloned().chain(unsigned);
+        let unverifiable =
+            self.why_unverifiable.iter().map(|why| format!("receivers cannot verify its signatures: {why}"));
+        let others = self.reload_failures.iter().chain(&self.fleet_problems).cloned();
+        let others = others.chain(unsigned).chain(unverifiable);
         let scanners = self
             .filter
             .iter()

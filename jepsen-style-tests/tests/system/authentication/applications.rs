@@ -77,6 +77,13 @@ fn only_the_mail_of_clients_that_may_relay_is_signed_and_never_leaves_unsigned()
     assert!(nodes.metrics(1).unwrap().contains("holdfast_signed_messages_total 3"));
     assert!(run(&nodes, "audit").contains("dkim import --selector mail"));
 
+    let status = || nodes.ask(&["status", "--check"]);
+    dns.set(&record.0, "TXT", &["v=DKIM1; p="]);
+    wait_for("a problem", TIMEOUT, || !status().status.success());
+    assert_fails(&status(), "DNS lacks the record mail._domainkey.example.org");
+    dns.set(&record.0, "TXT", &[&record.1]);
+    wait_for("its end", TIMEOUT, || status().status.success());
+
     let file = fs::read_to_string(nodes.config(2)).unwrap();
     fs::write(nodes.config(2), file.replace(WRAPPING_KEY, "")).unwrap();
     assert!(signal("HUP", nodes.pid(2).unwrap()));
