@@ -19,13 +19,13 @@ pub(super) fn tone(state: MailState) -> Tone {
 }
 
 /// Mail that waits for a decision is never green, although new mail arrives.
-fn labeled_tone(state: MailState, label: &str) -> Tone {
-    if label == domain_status::SOME_REJECTED { Tone::Warn } else { tone(state) }
+fn overall_tone(state: MailState, needs_decision: bool) -> Tone {
+    if needs_decision { Tone::Warn } else { tone(state) }
 }
 
 /// Renders the status in a list.
-pub(super) fn badge(state: MailState, label: &str) -> Markup {
-    ui::badge(labeled_tone(state, label), label)
+pub(super) fn badge(state: MailState, needs_decision: bool, label: &str) -> Markup {
+    ui::badge(overall_tone(state, needs_decision), label)
 }
 
 /// Says that the waiting and the rejected mail is safe.
@@ -66,5 +66,5 @@ pub(super) fn callout_with(status: &DomainStatus, actions: Markup) -> Markup {
             }
         }
     };
-    ui::callout(labeled_tone(status.state, status.label), body)
+    ui::callout(overall_tone(status.state, status.needs_decision), body)
 }

@@ -34,8 +34,6 @@ const UNTRIED_S: u64 = 3 * 60;
 /// Most alarms that [`alarms`] examines, because the queue is locked meanwhile.
 const ALARMS_MAX: usize = 200;
 
-/// The label of a domain whose server takes mail, while we keep some that it has rejected.
-pub const SOME_REJECTED: &str = "Some mail rejected";
 /// The format of the day in [`safety`].
 pub const DAY_FORMAT: &str = "%b %-d";
 /// The explanation for a domain whose route was removed with its mail held.
@@ -104,6 +102,8 @@ pub struct DomainStatus {
     pub rejected: u64,
     /// The time until which none of the rejected mail is returned; null if there is none, or none expires for now.
     pub rejected_safe_until: Option<Timestamp>,
+    /// True if the server takes new mail, while we keep some that it has rejected. `state` is then `ok`.
+    pub needs_decision: bool,
     /// True if the relay's last check still tells how the server is.
     #[serde(skip)]
     pub agrees_with_check: bool,
@@ -157,7 +157,8 @@ impl DomainStatus {
         let rejected = view.rejected(&claim.name);
         let needs_decision = status.state == MailState::Ok && rejected.recipients > 0;
         Ok(DomainStatus {
-            label: if needs_decision { SOME_REJECTED } else { status.label },
+            label: if needs_decision { "Some mail rejected" } else { status.label },
+            needs_decision,
             safe_until: end(facts.oldest_at),
             rejected: rejected.recipients,
             rejected_safe_until: end(rejected.oldest_unix_s.map(Timestamp)),
@@ -180,6 +181,7 @@ impl DomainStatus {
             safe_until: None,
             rejected: 0,
             rejected_safe_until: None,
+            needs_decision: false,
             agrees_with_check: false,
         }
     }

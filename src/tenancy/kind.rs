@@ -91,6 +91,7 @@ kinds! {
     LoginLink "login-link" unsaved,
     Mailbox "mailbox" saved,
     Model "model" saved,
+    Notification "notification" unsaved,
     Outage "outage" unsaved,
     Outbox "outbox" unsaved,
     Owner "owner" saved,

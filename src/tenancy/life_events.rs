@@ -84,7 +84,7 @@ fn row(kind: Kind) -> [Fate; 9] {
         Activity | ActivityBlock =>
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Ends, Stays, Lapses],
         Contacts | Counts | Credential | CredentialIndex | Customer | Directory | DirectoryRuns | Outage
-        | PlansTold | SendingLimits | Suspended | Suspension =>
+        | Notification | PlansTold | SendingLimits | Suspended | Suspension =>
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Ends, Stays, Stays],
         Allowance | Beginning | Decision | DecisionBell | DeliveryRetry | FormerDomain | FormerHolder
         | RejectionsTold | RelayAllowance | SendingRemoval | TestMail | TestMailWay | Undelivered | Webhook

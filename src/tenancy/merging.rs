@@ -65,10 +65,10 @@ impl Rule {
             Activity | ActivityBlock | Allowance | Archiving | FormerHolder | Awaited | Backup | Conflict
             | Counts | CountsSerial | CustomerIndex | Decision | DecisionBell | Delivery | DeliveryAlarm
             | DeliveryRetry | Digest | DirectoryRuns | Drill | Egress | FeedResult | Guard
-            | InvitationBounce | KeyUse | ListChange | LoginLink | Outage | Outbox | PasswordLink
-            | PlansTold | RejectionsTold | RelayAllowance | RelayCheck | Request | SendingCheck
-            | SendingRemoval | SentForms | Session | SsoAttempt | TestMail | TestMailWay | Undelivered
-            | Webhook | WebhookResult => Rule::Bookkeeping,
+            | InvitationBounce | KeyUse | ListChange | LoginLink | Notification | Outage | Outbox
+            | PasswordLink | PlansTold | RejectionsTold | RelayAllowance | RelayCheck | Request
+            | SendingCheck | SendingRemoval | SentForms | Session | SsoAttempt | TestMail | TestMailWay
+            | Undelivered | Webhook | WebhookResult => Rule::Bookkeeping,
         }
     }
 }

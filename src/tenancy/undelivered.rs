@@ -1,4 +1,4 @@
-//! Pure. The addresses at which the panel's own mail has bounced.
+//! Pure. The addresses at which the panel's own mail has bounced, or is still awaited.
 //!
 //! Such mail has told nobody anything. So the next digest names its messages again, and a
 //! notification goes to somebody else.
@@ -19,9 +19,11 @@ use super::view::View;
 
 /// Time for which a bounce is remembered. No quarantine lasts longer.
 const KEPT_S: u64 = 90 * DAY_S;
+/// Time after which a notice is overdue. Greylisting takes less.
+const OVERDUE_S: u64 = 15 * 60;
 
 /// The last bounce at one address.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Undelivered {
     /// Its time.
     pub at: Timestamp,
@@ -29,6 +31,9 @@ pub struct Undelivered {
     pub reply: String,
     /// True until a later mail has arrived there.
     pub is_failing: bool,
+    /// The time of the first notice since the last mail arrived or bounced there.
+    #[serde(default)]
+    awaited_since: Option<Timestamp>,
 }
 
 impl Undelivered {
@@ -45,9 +50,20 @@ impl Undelivered {
         decode(&queue.records().get(Self::key(to).as_str())?.value).ok()
     }
 
-    /// True if the last mail to `to` has bounced.
-    pub fn is_failing(queue: &Queue, to: &Mailbox) -> bool {
-        Self::of(queue, to).is_some_and(|it| it.is_failing)
+    /// True if the last mail to `to` has bounced, or a notice is overdue there.
+    pub fn is_unreached(view: &View<'_>, to: &Mailbox) -> bool {
+        let is_overdue = |since: Timestamp| since.plus(OVERDUE_S) <= view.now();
+        Self::of(view.queue(), to).is_some_and(|it| it.is_failing || it.awaited_since.is_some_and(is_overdue))
+    }
+
+    /// True if the arrival of a mail at `to` would be news.
+    pub fn is_in_doubt(queue: &Queue, to: &Mailbox) -> bool {
+        Self::of(queue, to).is_some_and(|it| it.is_failing || it.awaited_since.is_some())
+    }
+
+    /// True if the notice that went to `to` at `time` has arrived.
+    pub fn has_arrived(queue: &Queue, to: &Mailbox, time: Timestamp) -> bool {
+        !Self::is_in_doubt(queue, to) && !Self::since(queue, to, time)
     }
 
     /// True if a mail to `to` has bounced at `time` or later.
@@ -64,18 +80,30 @@ impl Undelivered {
 
     /// Notes that a mail to `to` has bounced with `reply`.
     pub fn note_bounce(tx: &mut Transaction<'_>, to: &Mailbox, reply: &str) -> ServiceResult<()> {
-        Undelivered { at: tx.now(), reply: without_addresses(reply), is_failing: true }.save(tx, to)
+        let reply = without_addresses(reply);
+        Undelivered { at: tx.now(), reply, is_failing: true, awaited_since: None }.save(tx, to)
+    }
+
+    /// Notes that a notice is on its way to `to`.
+    pub fn note_sending(tx: &mut Transaction<'_>, to: &Mailbox) -> ServiceResult<()> {
+        let last = tx.get(&Self::key(to))?.unwrap_or_default();
+        Undelivered { awaited_since: last.awaited_since.or(Some(tx.now())), ..last }.save(tx, to)
     }
 
     /// Notes that a mail to `to` has arrived.
     pub fn note_delivery(tx: &mut Transaction<'_>, to: &Mailbox) -> ServiceResult<()> {
         match tx.get(&Self::key(to))? {
-            Some(last) if last.is_failing => Undelivered { is_failing: false, ..last }.save(tx, to),
-            _ => Ok(()),
+            Some(last) if last.at.plus(KEPT_S) > tx.now() => {
+                Undelivered { is_failing: false, awaited_since: None, ..last }.save(tx, to)
+            }
+            _ => {
+                tx.delete(&Self::key(to));
+                Ok(())
+            }
         }
     }
 
     fn save(&self, tx: &mut Transaction<'_>, to: &Mailbox) -> ServiceResult<()> {
-        tx.put_until(&Self::key(to), self, self.at.plus(KEPT_S))
+        tx.put_until(&Self::key(to), self, self.awaited_since.unwrap_or(self.at).plus(KEPT_S))
     }
 }

@@ -2,7 +2,7 @@
 
 use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::domain::Domain;
-use holdfast_tenancy::domain_status::{Faults, MailState};
+use holdfast_tenancy::domain_status::{DomainStatus, Faults, MailState};
 use holdfast_tenancy::paging::LIMIT_MAX;
 use holdfast_tenancy::sending::credential::SendingCredential;
 use holdfast_tenancy::{CustomerId, Page, PageRequest, Permission, ResellerId, ServiceResult, counts};
@@ -72,6 +72,8 @@ pub struct GravestStatus {
     pub state: MailState,
     /// The state in a few words.
     pub label: &'static str,
+    /// True if its server takes new mail, while we keep some that it has rejected.
+    pub needs_decision: bool,
 }
 
 impl CustomerSummary {
@@ -215,11 +217,9 @@ impl Caller {
                     claim.as_ref().and_then(|it| it.proven_at).map_or(0, |_| counts::mailboxes(view, name));
                 claim.map(|claim| self.status_of(view, &claim, faults)).transpose()
             })?;
-            if let Some(status) =
-                status.filter(|it| gravest.as_ref().is_none_or(|other| it.state > other.state))
-            {
-                gravest =
-                    Some(GravestStatus { domain: name.clone(), state: status.state, label: status.label });
+            let Some(DomainStatus { state, label, needs_decision, .. }) = status else { continue };
+            if gravest.as_ref().is_none_or(|it| (state, needs_decision) > (it.state, it.needs_decision)) {
+                gravest = Some(GravestStatus { domain: name.clone(), state, label, needs_decision });
             }
         }
         Ok((gravest, mailboxes))

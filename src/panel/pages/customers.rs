@@ -85,7 +85,8 @@ fn row(summary: &CustomerSummary) -> Vec<Markup> {
     let more = domain_count - domains.len();
     let domains = html! { (domains.join(", ")) @if more > 0 { span.muted { " and " (more) " more" } } };
     let state = html! { @if customer.suspended_since.is_some() { (ui::badge(Tone::Warn, "Suspended")) } @else if let Some(gravest) = gravest {
-        @let (badge, domain) = (status::badge(gravest.state, gravest.label), format!("/customers/{}/domains/{}", customer.id, gravest.domain));
+        @let badge = status::badge(gravest.state, gravest.needs_decision, gravest.label);
+        @let domain = format!("/customers/{}/domains/{}", customer.id, gravest.domain);
         @if gravest.state > MailState::Setup { a href={ (domain) "/overview" } { (badge) } } @else { (badge) }
         @if *domain_count > 1 && gravest.state != MailState::Ok { " " a.small href=(domain) { (gravest.domain) } }
     } @if *awaits_approval { " " (ui::badge(Tone::Warn, "A network awaits approval")) } };

@@ -167,7 +167,7 @@ fn row(path: &str, domain: &DomainInfo) -> Vec<Markup> {
         @if domain.display_name != domain.name { " " code.muted.small { (domain.name) } }
         @if let Some(main) = &domain.settings.0.alias_of { " " span.muted.small { "alias of " (readable(main)) } }
     };
-    let state = status::badge(domain.status.state, domain.status.label);
+    let state = status::badge(domain.status.state, domain.status.needs_decision, domain.status.label);
     let count = domain.mailboxes.map_or("No list".into(), |count| ui::number(count as u64));
     vec![name, state, html! { @if domain.proven { (count) } }]
 }

@@ -61,8 +61,9 @@ fn state(notices: &Notices, has_contacts: bool) -> Markup {
         @for outage in &notices.outages {
             (ui::callout(Tone::Warn, html! {
                 "An outage of " (outage.domains.join(", ")) " began at " (ui::time(outage.since.0)) ". "
-                @if notices.reaches_nobody { "Our notification has reached nobody. Name a contact outside your domains." }
-                @else { "The last notification went at " (ui::time(outage.told_at.0)) "." }
+                @if outage.is_delivered { "Our notification of " (ui::time(outage.told_at.0)) " was delivered." }
+                @else if notices.reaches_nobody { "Our notification has reached nobody. Name a contact outside your domains." }
+                @else { "Our notification of " (ui::time(outage.told_at.0)) " has not been delivered yet." }
             }))
         }
         @if let Some(call) = &notices.last_call { @match &call.failure {

@@ -3,7 +3,7 @@
 use holdfast_core::smtp::address::Mailbox;
 use serde::{Deserialize, Serialize};
 
-use super::webhook;
+use super::webhook::{self, LastCall};
 use crate::customer::Customer;
 use crate::domain::Domain;
 use crate::kind::Kind;
@@ -75,12 +75,29 @@ impl Contacts {
     /// Chooses who gets a notice by mail: the contacts, and the administrators if no contact can be reached.
     pub fn whom_to_tell(&self, view: &View<'_>, customer: &Customer) -> ServiceResult<Vec<Mailbox>> {
         let mut all = self.mailboxes(view, customer)?;
-        if self.webhook.is_none() && all.iter().all(|to| Undelivered::is_failing(view.queue(), to)) {
+        if !self.reaches_any(view, &customer.id, &all)? {
             let mut administrators = outbox::administrators(view, customer, "")?;
             administrators.retain(|it| !all.contains(it));
             all.extend(administrators);
         }
         Ok(all)
+    }
+
+    /// True if the webhook or one of `readers` takes notices, as far as the last attempts show.
+    pub fn reaches_any(
+        &self,
+        view: &View<'_>,
+        customer: &CustomerId,
+        readers: &[Mailbox],
+    ) -> ServiceResult<bool> {
+        let has_failed = view.peek(&LastCall::key(customer))?.is_some_and(|it| it.failure.is_some());
+        Ok(self.webhook.is_some() && !has_failed
+            || readers.iter().any(|to| !Undelivered::is_unreached(view, to)))
+    }
+
+    /// True if `to` is one of the addresses.
+    pub(super) fn names(&self, to: &Mailbox) -> bool {
+        self.addresses.contains(&to.to_string())
     }
 
     /// Lists the addresses that may be written to now. A customer can be restricted after it named them.
@@ -129,7 +146,9 @@ pub fn check_addresses(view: &View<'_>, customer: &Customer, typed: &[String]) -
 /// Deletes a customer's contacts, and all that waits for them.
 pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
     tx.delete(&Contacts::key(customer));
-    tx.delete_under(&Kind::Outage.key(&format!("{customer}/")));
+    for kind in [Kind::Outage, Kind::Notification] {
+        tx.delete_under(&kind.key(&format!("{customer}/")));
+    }
     forget_contacts_news(tx, customer);
 }
 

@@ -9,10 +9,12 @@
 //! | `outage` | when an outage is told, and when its end |
 //! | `rejected` | when kept mail is told of, outside an outage |
 //! | `notice` | a notice, its words, and its way to each contact |
+//! | `pending` | a notice that no server has taken yet, and who gets it next |
 //! | `webhook` | calls that wait, and their signature |
 
 pub mod contacts;
 pub mod notice;
 pub mod outage;
+pub mod pending;
 pub mod rejected;
 pub mod webhook;

@@ -7,7 +7,7 @@
 //! `since`. Planned addresses add `addresses`, a directory its page's `url`, and a domain that has
 //! gone to another customer `domain`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::IpAddr;
 
@@ -16,6 +16,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::contacts::Contacts;
+use super::pending::Pending;
 use super::webhook;
 use crate::activity::{self, ActivityKind, Topic};
 use crate::customer::Customer;
@@ -29,10 +30,12 @@ use crate::site::Site;
 use crate::transaction::CustomerEvent;
 use crate::unicode::readable;
 use crate::zone::Zone;
-use crate::{Actor, Event, Key, Realm, ServiceResult, Timestamp, Transaction, View, outbox};
+use crate::{Actor, Event, Key, Realm, ServiceResult, Timestamp, Transaction, View, outbox, secret};
 
 /// Most domains that a notice describes.
 const DOMAINS_MAX: usize = 20;
+/// The topic under which a notice of rejected mail is followed.
+pub(super) const REJECTED_TOPIC: &str = "rejected";
 
 /// The news about an outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -201,24 +204,44 @@ impl Notice {
         contacts: &Contacts,
         site: &Site,
     ) -> ServiceResult<()> {
+        let topic = match self {
+            Notice::Rejected(_) => Some(REJECTED_TOPIC.into()),
+            Notice::DomainWithdrawn(name) => Some(format!("domain-{}", &secret::hash(name)[..16])),
+            Notice::Directory(_, path) => Some(format!("directory-{}", &secret::hash(path)[..16])),
+            Notice::Planned(_) => Some("addresses".to_owned()),
+            Notice::Suspension(_) => Some("suspension".into()),
+            Notice::Outage(..) | Notice::Test => None,
+        };
+        self.send_about(tx, (customer, contacts), site, topic.as_deref())
+    }
+
+    /// The same. With a `topic`, it is followed until a server has taken it.
+    pub(super) fn send_about(
+        &self,
+        tx: &mut Transaction<'_>,
+        (customer, contacts): (&Customer, &Contacts),
+        site: &Site,
+        topic: Option<&str>,
+    ) -> ServiceResult<()> {
         let Customer { id, name, .. } = customer;
         let subject = self.subject();
         let base = format!("{}/customers/{id}", site.url);
         let text = self.text(&base, site);
-        let mut own = contacts.whom_to_tell(tx, customer)?;
-        // Such an address now leads to the other customer.
-        own.retain(|to| !matches!(self, Notice::DomainWithdrawn(domain) if to.domain() == domain));
+        let mut pending = Pending {
+            subject: subject.clone(),
+            text: text.clone(),
+            contacts_url: format!("{base}/notices"),
+            lost_domain: if let Notice::DomainWithdrawn(name) = self { Some(name.clone()) } else { None },
+            made_at: tx.now(),
+            sent: BTreeMap::new(),
+        };
+        let own = pending.readers(tx, customer, contacts)?;
         let mut told = contacts.webhook.as_ref().map(|_| "contacts");
         for to in &own {
-            let (role, group) = if contacts.addresses.contains(&to.to_string()) {
-                ("a contact", "contacts")
-            } else {
-                ("an administrator", "administrators")
-            };
-            let text = format!("{text}\nYou get this as {role} of {name}.\n{base}/notices\n");
-            outbox::tell(tx, &Realm::Customer(id.clone()), std::slice::from_ref(to), &subject, &text)?;
-            told = Some(group);
+            pending.write_to(tx, (customer, contacts), to)?;
+            told = Some(if contacts.names(to) { "contacts" } else { "administrators" });
         }
+        topic.map(|topic| pending.save(tx, id, topic)).transpose()?;
         if let (Notice::Outage(..), Some(reseller)) = (self, customer.reseller_id()) {
             let mut people = outbox::resellers_people(tx, customer)?;
             people.retain(|it| !own.contains(it));
@@ -241,7 +264,7 @@ impl Notice {
             webhook::add(tx, &customer.id, body.to_string())?;
         }
         let text = match told {
-            Some(group) => format!("Told the {group}: {subject}"),
+            Some(group) => format!("Wrote to the {group}: {subject}"),
             None => format!("Found nobody to tell: {subject}"),
         };
         tx.effects.counted.extend(told.is_none().then_some(CustomerEvent::NobodyTold));

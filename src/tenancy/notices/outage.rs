@@ -6,7 +6,6 @@
 //! | a whole cell has been silent for that long, and may have its mail | is told |
 //! | its server rejects or refuses the mail | is told at once |
 //! | still so a day after the last notice | is told again |
-//! | the last notice has reached nobody | is told again: at once to a new address, or else hourly |
 //! | mail expires within two days | is told once more |
 //! | its server has taken mail or passed a check, and none is overdue, for five minutes | ends, and that is told |
 //! | paused by the customer, unchecked, or a datacenter is silent | stays as it is |
@@ -15,19 +14,18 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::smtp::address::Mailbox;
 use serde::{Deserialize, Serialize};
 
 use super::contacts::Contacts;
 use super::notice::{News, Notice, Report};
-use crate::counts::{DAY_S, HOUR_S};
+use super::pending;
+use crate::counts::DAY_S;
 use crate::customer::Customer;
 use crate::domain::{Domain, Owner};
 use crate::domain_status::{DomainStatus, Faults, MailState};
 use crate::kind::Kind;
 use crate::record::to_json;
 use crate::site::Site;
-use crate::undelivered::Undelivered;
 use crate::{CustomerId, Prefix, ServiceResult, Timestamp, Transaction, View, last_results, pause, secret};
 
 /// Time for which all must be well before the all-clear, unless the customer's own wait is shorter.
@@ -115,9 +113,6 @@ pub struct Outage {
     seen_at: Timestamp,
     /// The time of the last notice; `None` before the first.
     pub told_at: Option<Timestamp>,
-    /// The addresses to which it went. Earlier versions noted none.
-    #[serde(default)]
-    told_to: Option<Vec<String>>,
     is_expiry_told: bool,
     well_since: Option<Timestamp>,
 }
@@ -131,15 +126,6 @@ impl Outage {
     /// Counts the outages of all customers.
     pub fn count(view: &View<'_>) -> usize {
         view.scan(&Kind::Outage.key(""), None).count()
-    }
-
-    /// True if the last notice has reached none of the present `recipients`, and is due again.
-    fn is_unheard(&self, view: &View<'_>, recipients: &[Mailbox]) -> bool {
-        let Some((told_at, told_to)) = self.told_at.zip(self.told_to.as_ref()) else { return false };
-        let (earlier, new): (Vec<_>, Vec<_>) =
-            recipients.iter().partition(|to| told_to.contains(&to.to_string()));
-        earlier.iter().all(|to| Undelivered::since(view.queue(), to, told_at))
-            && (!new.is_empty() || !earlier.is_empty() && told_at.plus(HOUR_S) <= view.now())
     }
 
     /// Moves on to `now`. Returns whether it lasts, and the news.
@@ -239,22 +225,19 @@ pub fn follow(
         let condition = own.iter().map(|it| it.condition).max();
         let expires_at = own.iter().filter_map(|it| it.report.expires_at).min();
         let wait_s = contacts.wait_s();
-        let (lasts, mut news) =
-            condition.map_or((false, None), |it| outage.step(it, expires_at, wait_s, now));
-        let recipients = contacts.whom_to_tell(tx, customer)?;
-        let is_trouble = condition >= Some(Condition::Interrupted);
-        if news.is_none() && is_trouble && contacts.webhook.is_none() && outage.is_unheard(tx, &recipients) {
-            outage.told_at = Some(now);
-            news = Some(News::Began);
-        }
+        let (lasts, news) = condition.map_or((false, None), |it| outage.step(it, expires_at, wait_s, now));
         if let Some(news) = news {
-            outage.told_to = Some(recipients.iter().map(Mailbox::to_string).collect());
             let told = own.iter().filter(|it| news == News::Ended || it.condition >= Condition::Interrupted);
-            Notice::Outage(news, outage.since, told.map(|it| it.report.clone()).collect())
-                .send(tx, customer, contacts, site)?;
+            Notice::Outage(news, outage.since, told.map(|it| it.report.clone()).collect()).send_about(
+                tx,
+                (customer, contacts),
+                site,
+                lasts.then_some(&name),
+            )?;
         }
         if !lasts {
             tx.delete(&prefix.key(&name));
+            pending::withdraw(tx, &customer.id, &name);
         } else if stored.as_ref() != Some(&outage) {
             tx.put(&prefix.key(&name), &outage)?;
         }

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::contacts::Contacts;
-use super::notice::{Notice, Report};
+use super::notice::{Notice, REJECTED_TOPIC, Report};
 use super::outage::Outage;
+use super::pending;
 use crate::counts::DAY_S;
 use crate::customer::Customer;
 use crate::domain::{Domain, Owner};
@@ -53,6 +54,9 @@ pub fn follow(
     };
     let mut names = tx.names(&Domain::prefix(&customer.id));
     names.retain(has_waited);
+    if names.is_empty() {
+        pending::withdraw(tx, &customer.id, REJECTED_TOPIC);
+    }
     if names.is_empty() || !is_due(tx.get(&key(&customer.id))?, now) {
         return Ok(());
     }

@@ -88,7 +88,18 @@ fn administrators_hear_of_rejections_outages_a_suspension_and_a_lost_domain_unle
     assert!(notice.starts_with("5 messages are safe with us until "), "{notice}");
     admin.browser.open(&format!("{}/notices", acme.path)).assert_text("former@people.example bounced");
 
+    let is_delivered =
+        || panel.api().get(&format!("{}/notices", acme.path)).json()["outages"][0]["is_delivered"] == true;
+    wait_for("the notice to count", PATIENCE, is_delivered);
+
+    // A notice that only waits has told nobody either.
+    panel.server.set_refusal("RCPT TO:<slow", Some("451 4.3.0 Try later"));
+    let contacts = json!({ "addresses": ["slow@people.example"] });
+    panel.api().patch(&format!("{}/notices", acme.path), contacts).assert_ok();
     panel.api().patch(&acme.path, json!({ "suspended": true })).assert_ok();
+    wait_for("an attempt", PATIENCE, || panel.logs().contains("to=<slow@people.example>"));
+    assert!(panel.mails(&admin.address).iter().all(|it| !it.header.contains("suspended")));
+    set_clocks(&panel, 3);
     wait_subject(&panel, &admin.address, "Your account is suspended");
     let contacts = json!({ "addresses": ["oncall@people.example"] });
     panel.api().patch(&format!("{}/notices", acme.path), contacts).assert_ok();

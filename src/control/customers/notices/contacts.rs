@@ -7,6 +7,7 @@ use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::notices::contacts::{self, Contacts, MINUTES_MAX, Webhook};
 use holdfast_tenancy::notices::notice::Notice;
 use holdfast_tenancy::notices::outage::Outage;
+use holdfast_tenancy::notices::pending;
 use holdfast_tenancy::notices::webhook::{self, LastCall};
 use holdfast_tenancy::undelivered::Undelivered;
 use holdfast_tenancy::{
@@ -39,7 +40,7 @@ pub struct Notices {
     pub outages: Vec<OpenOutage>,
     /// The addresses at which our last mail has bounced.
     pub bounced: Vec<BouncedContact>,
-    /// True if there is no webhook, and no contact or administrator whom our mail reaches.
+    /// True if the last notices to the webhook, the contacts and the administrators have all failed or are overdue.
     pub reaches_nobody: bool,
 }
 
@@ -63,6 +64,8 @@ pub struct OpenOutage {
     pub since: Timestamp,
     /// The time of the last notice.
     pub told_at: Timestamp,
+    /// True once a reader's server or the webhook has taken that notice.
+    pub is_delivered: bool,
 }
 
 /// A change of the contacts. A missing field stays as it is.
@@ -106,13 +109,16 @@ fn words(contacts: &Contacts) -> String {
 impl Caller {
     fn describe_contacts(&self, view: &View<'_>, customer: &CustomerId) -> ServiceResult<Versioned<Notices>> {
         let contacts = load(view, customer)?;
-        let told = |it: Outage| {
-            Some(OpenOutage {
-                domains: it.domains.into_iter().collect(),
-                since: it.since,
-                told_at: it.told_at?,
-            })
-        };
+        let mut outages = Vec::new();
+        for name in view.names(&Outage::prefix(customer)) {
+            let Some(Outage { domains, since, told_at: Some(told_at), .. }) =
+                view.get(&Outage::prefix(customer).key(&name))?
+            else {
+                continue;
+            };
+            let is_delivered = !pending::is_pending(view, customer, &name)?;
+            outages.push(OpenOutage { domains: domains.into_iter().collect(), since, told_at, is_delivered });
+        }
         let url = |it: &Webhook| {
             if self.principal.has(Permission::SettingsChange) { it.url.clone() } else { origin(&it.url) }
         };
@@ -124,14 +130,14 @@ impl Caller {
             contacts.whom_to_tell(view, &Customer::load(view, customer)?.ok_or(ServiceError::NotFound)?)?;
         let bounced = Vec::from_iter(readers.iter().filter_map(bounced));
         let value = Notices {
-            reaches_nobody: contacts.webhook.is_none() && bounced.len() == readers.len(),
+            reaches_nobody: !contacts.reaches_any(view, customer, &readers)?,
             bounced,
             addresses: contacts.addresses.clone(),
             webhook: contacts.webhook.as_ref().map(url),
             after_minutes: contacts.after_minutes,
             webhook_secret: None,
             last_call: view.peek(&LastCall::key(customer))?,
-            outages: view.all(&Outage::prefix(customer))?.into_iter().filter_map(told).collect(),
+            outages,
         };
         Ok(Versioned { version: view.version(&contacts)?, value })
     }

@@ -12,7 +12,7 @@ use holdfast_tenancy::domain_status::Faults;
 use holdfast_tenancy::kind::Kind;
 use holdfast_tenancy::notices::contacts::Contacts;
 use holdfast_tenancy::notices::outage::{self, Sighting};
-use holdfast_tenancy::notices::{notice, rejected, webhook};
+use holdfast_tenancy::notices::{notice, pending, rejected, webhook};
 use holdfast_tenancy::{CustomerId, ServiceResult, View};
 
 use crate::customers::context::Service;
@@ -23,7 +23,7 @@ const CALL_INTERVAL: Duration = Duration::from_millis(500);
 /// Most calls at once. Each customer has at most one.
 const CALLS_MAX: usize = 64;
 
-/// Lists the customers that may have an outage, or have not heard of a plan.
+/// Lists the customers that may have an outage, or have not heard of something.
 fn customers_due(view: &View<'_>, seen: &mut SeenChanges, faults: Faults) -> Vec<String> {
     let changed = view.changed(seen, &[Kind::Contacts, Kind::Egress]);
     // Only the names of contacts are customers' ids. A change of our addresses concerns all.
@@ -32,7 +32,8 @@ fn customers_due(view: &View<'_>, seen: &mut SeenChanges, faults: Faults) -> Vec
         return Customer::all_ids(view).iter().map(ToString::to_string).collect();
     };
     let changed = changed.unwrap_or_else(|| view.names(&Contacts::prefix()));
-    changed.into_iter().chain(suspected).chain(rejected::customers_due(view)).collect()
+    let told = rejected::customers_due(view).into_iter().chain(pending::customers(view));
+    changed.into_iter().chain(suspected).chain(told).collect()
 }
 
 fn with_contacts(view: &View<'_>, id: &CustomerId) -> ServiceResult<Option<(Customer, Contacts)>> {
@@ -84,6 +85,7 @@ impl Service {
             };
             outage::follow(tx, (&customer, &contacts), &sightings, &settings.site)?;
             rejected::follow(tx, (&customer, &contacts), faults, &settings.site)?;
+            pending::follow(tx, (&customer, &contacts))?;
             notice::tell_of_plans(tx, &customer, &contacts, &settings.site)
         });
         followed.await.map(drop)

@@ -90,6 +90,7 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
         let class = if is_risky && value == "deliver" { "danger" } else { "primary" };
         html! { button.(class) type="submit" name="act" value=(value) { (label) } }
     };
+    let block = html! { @if choices.block { (ui::submit_as("act", "block", "Delete and block")) } };
     let buttons = html! {
         @match item.recover {
             RecoverRight::Yes => (main("deliver", if is_risky { "Release anyway" } else { deliver_label(item) })),
@@ -97,9 +98,13 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
             RecoverRight::Ask | RecoverRight::No => {}
         }
         @if choices.allow { (ui::submit_as("act", "allow", "Release and allow")) }
-        @if choices.block { (ui::submit_as("act", "block", "Delete and block")) }
         @if choices.send_back { (ui::submit_as("act", "return", "Return to sender")) }
-        (ui::submit_as("act", "delete", if is_rejected { "Delete without telling the sender" } else { "Delete" }))
+        @if !is_rejected { (block) (ui::submit_as("act", "delete", "Delete")) }
+    };
+    // Rejected mail may be good mail, so one click does not erase it.
+    let deletion = html! {
+        p { "It is erased for good, and its sender goes on believing that it has arrived." }
+        div.actions { button.danger type="submit" name="act" value="delete" { "Delete without telling the sender" } (block) }
     };
     let body = html! {
         h2.subject { (subject(item)) }
@@ -123,6 +128,7 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
                         .hint("Our staff then keep a copy, and may read it to improve the filter."))
                 }
                 div.actions.choices { (buttons) }
+                @if is_rejected { (ui::details("Delete it instead", deletion)) }
             }))
         }
         p.small.muted {

@@ -1,4 +1,4 @@
-//! Replicates the attempts at customers' test mails, and the bounces of all the panel's mail.
+//! Replicates the attempts at customers' test mails, the bounces of the panel's mail, and the arrival of notices.
 //!
 //! An attempt is noted before its result is settled. A leader that dies in between leaves the mail
 //! queued, so the next leader's attempt is noted instead.
@@ -47,9 +47,9 @@ pub(super) fn note<'a>(
         let domain = to.domain();
         let is_ours = message.envelope.is_from_panel();
         let is_bounce = is_ours && matches!(result.status, DeliveryStatus::Failed | DeliveryStatus::Expired);
-        let is_repair =
-            is_ours && result.is_delivered() && Undelivered::is_failing(&lock(&context.queue), to);
-        if !is_bounce && !is_repair && !exist_for(&lock(&context.queue), domain) {
+        let is_awaited =
+            is_ours && result.is_delivered() && Undelivered::is_in_doubt(&lock(&context.queue), to);
+        if !is_bounce && !is_awaited && !exist_for(&lock(&context.queue), domain) {
             return;
         }
         let attempt = attempt(context.cluster.id(), result, source);
@@ -59,7 +59,7 @@ pub(super) fn note<'a>(
                 if is_bounce {
                     invitation::note_bounce(tx, message)?;
                     Undelivered::note_bounce(tx, to, &result.diagnostic.text)?;
-                } else if is_repair {
+                } else if is_awaited {
                     Undelivered::note_delivery(tx, to)?;
                 }
                 note_attempt(tx, domain, message, &attempt)

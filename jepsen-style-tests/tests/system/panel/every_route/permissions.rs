@@ -166,7 +166,7 @@ fn last_changes(world: &World) -> [String; 3] {
         // The service sends notifications, and applies defaults, some seconds later.
         let entries = newest["items"].as_array().unwrap().iter().map(|it| it.to_string());
         entries
-            .filter(|it| !it.contains("Told the ") && !it.contains("Applied the defaults"))
+            .filter(|it| !it.contains("Wrote to the ") && !it.contains("Applied the defaults"))
             .take(2)
             .collect()
     })
