@@ -99,7 +99,7 @@ fn log_obstacles(id: u64, formed_peer: Option<u64>, missing: &BTreeMap<u64, Stri
     }
     if !differing.is_empty() {
         tracing::error!(
-            "refusing to form the cluster: {}. Make the node files agree, and restart the nodes whose file changed",
+            "refusing to form the cluster: {}. Make the configuration files agree, and restart the nodes whose file changed",
             differing.join("; ")
         );
     }

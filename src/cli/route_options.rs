@@ -72,7 +72,7 @@ fn describe(route: &ListedSettings) -> String {
         if route.pins.is_empty() { String::new() } else { format!(" by key {}", route.pins.join(",")) };
     let protocol = if route.protocol.is_smtp() { "" } else { " by LMTP" };
     let greylist = if route.greylist { "  greylisted" } else { "" };
-    let guarded = if route.guarded { "  guarded" } else { "" };
+    let guarded = if route.guarded { "  customer route" } else { "" };
     let named = DomainSettings::NAMED.iter().filter_map(|it| Some((it.option(), route.named.get(it.name)?)));
     let named: String = named.map(|(option, value)| format!("  {option} {}", text_of(value))).collect();
     let tls = &route.tls;

@@ -338,8 +338,9 @@ fn print_story(story: &Story) {
     story.message_id.iter().for_each(|id| println!("  message-id  {id}"));
     story.size.iter().for_each(|size| println!("  size        {size} bytes"));
     let width = story.datacenters.iter().map(|each| each.name.len() + 1).max().unwrap_or(0);
-    for day in wording::timeline(story).chunk_by(|(a, _), (b, _)| a.event.time.date() == b.event.time.date())
-    {
+    let timeline = wording::timeline(story).into_iter();
+    let timeline = Vec::from_iter(timeline.map(|(each, phrase)| (each, phrase.plain(&each.event.step))));
+    for day in timeline.chunk_by(|(a, _), (b, _)| a.event.time.date() == b.event.time.date()) {
         println!("\n  {} (UTC)", day[0].0.event.time.date());
         for (each, phrase) in day {
             let place = each.datacenter.as_deref().unwrap_or_default();

@@ -74,7 +74,7 @@ pub enum BadKeyring {
     #[error("no key in it: want at least one line of 64 hexadecimal digits")]
     Empty,
     /// Too many.
-    #[error("more than {KEYS_MAX} keys: take out those that nothing is sealed with any more")]
+    #[error("more than {KEYS_MAX} keys: take out those that nothing is encrypted with any more")]
     TooMany,
     /// Two keys have the same id, or one stands there twice.
     #[error("two keys with the id {0}: take one of them out")]

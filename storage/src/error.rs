@@ -44,7 +44,7 @@ pub enum OpenError {
     },
     /// A record is encrypted with a key that is not in the keyring.
     #[error(
-        "segment {segment} offset {offset}: sealed with the at-rest key {key}, which is not at hand; add that key to \
+        "segment {segment} offset {offset}: encrypted with the at-rest key {key}, which is not at hand; add that key to \
          the file that [storage] key_file names. Nothing was changed"
     )]
     NoKey {

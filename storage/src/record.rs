@@ -173,7 +173,7 @@ pub enum Invalid {
     #[error("format version {0}")]
     Newer(u8),
     /// The record is encrypted with a missing key.
-    #[error("sealed with the at-rest key {0}")]
+    #[error("encrypted with the at-rest key {0}")]
     NoKey(KeyId),
 }
 

@@ -100,5 +100,5 @@ impl Operation for ChangeMailboxes {
 
 /// Words a change of a list for the customer.
 pub(super) fn list_words(is_dropped: bool) -> &'static str {
-    if is_dropped { "Removed the mailbox list" } else { "Changed the mailbox list" }
+    if is_dropped { "Removed the recipient list" } else { "Changed the recipient list" }
 }

@@ -271,7 +271,7 @@ impl Operations {
         let is_copy = custody == Custody::Kept;
         let by_copy = home_of(&queue, &message)
             .filter(|_| is_copy)
-            .map(|home| format!("in {home}, as far as its keepers know"));
+            .map(|home| format!("in {home}, as far as its backup datacenters know"));
         let recipients: Vec<String> = addresses(&message).collect();
         let waiting = |number: u16| Waiting {
             recipient: recipients[usize::from(number)].clone(),

@@ -46,9 +46,9 @@ settings! {
         /// Lets mail wait while the hosts refuse even addresses that they took before, instead of
         /// returning it. Customers' domains always have that.
         11 wait_if_refused: bool => None,
-        /// The IP versions by which the hosts are reached. With auto, the node file decides.
+        /// The IP versions by which the hosts are reached. With auto, the configuration file decides.
         12 address_family: AddressFamily => None,
-        /// Presents the node file's client certificate to the hosts. Needs named hosts and
+        /// Presents the configured client certificate to the hosts. Needs named hosts and
         /// mandatory TLS.
         13 client_certificate: bool => None,
         /// The checks of SPF, DKIM and DMARC for incoming mail, whose results go into the field
@@ -83,8 +83,8 @@ settings! {
         /// An address of the domain that always exists, other than postmaster. The server's refusals
         /// count only while it accepts this one.
         26 control_address: Option<String> => Some("Control address"),
-        /// The domain whose relay, mailbox list and settings this one follows. Addresses are not
-        /// rewritten, so the mail server must know both. An empty value ends that.
+        /// The domain whose destination server, recipient list and settings this one follows.
+        /// Addresses are not rewritten, so the mail server must know both. An empty value ends that.
         27 alias_of: Option<String> => Some("Alias of"),
         /// Adds the points of the learned model to the score. They never refuse mail.
         28 learned: bool => None,

@@ -1,6 +1,7 @@
 //! Pure. Puts a story into words, for the terminal and for the receipt page.
 //!
-//! Receipt pages are verified by rendering them again, so existing wording must not change.
+//! Receipt pages are verified by rendering them again, so their wording must not change. The API has
+//! the titles of steps, and scripts read `handed off`. [`Phrase::plain`] has the manual's terms for the rest.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +23,35 @@ pub struct Phrase<'a> {
     pub lines: Vec<String>,
     /// An SMTP reply or a diagnostic, word for word.
     pub quote: Option<&'a str>,
+}
+
+impl Phrase<'_> {
+    /// Rewords the phrase for `step` in the manual's terms.
+    pub fn plain(mut self, step: &Step) -> Self {
+        self.title = match self.title {
+            "settled" => "finished",
+            "recovered" => "released",
+            "discarded" => "deleted",
+            other => other,
+        };
+        match step {
+            Step::Erased { lag_ms } => {
+                self.lines = vec![format!("{} s after the node learned that it was finished", lag(*lag_ms))];
+            }
+            Step::Durable { copies: Some(copies), .. } if copies == COPIES_NOT_NEEDED => {
+                self.lines[1] = "and finished before another datacenter had all of it".into();
+            }
+            _ => {}
+        }
+        self
+    }
+}
+
+fn lag(ms: u64) -> String {
+    match ms {
+        0 => "less than 0.1".into(),
+        _ => format!("{:.1}", ms as f64 / 1000.0),
+    }
 }
 
 /// Describes a story's events. A long run of identical deferrals is shown by its first and last.
@@ -118,11 +148,7 @@ pub(super) fn phrase(step: &Step) -> Phrase<'_> {
         }
         Step::Settled => ("settled", vec!["for all recipients, and taken off the queue".into()], None),
         Step::Erased { lag_ms } => {
-            let lag = match lag_ms {
-                0 => "less than 0.1".into(),
-                _ => format!("{:.1}", *lag_ms as f64 / 1000.0),
-            };
-            ("erased", vec![format!("{lag} s after the node learned of the settlement")], None)
+            ("erased", vec![format!("{} s after the node learned of the settlement", lag(*lag_ms))], None)
         }
         Step::Note { text } => ("note", vec![text.clone()], None),
     };

@@ -204,6 +204,7 @@ fn step(step: &LogStep, names_node: bool) -> Markup {
         "note" if step.text.starts_with("sender checked") => ("Sender checked", "neutral"),
         "judged" => ("Rated", "neutral"),
         "quarantined" => ("Quarantined", "warn"),
+        "settled" => ("Finished", "neutral"),
         "recovered" => ("Released", "neutral"),
         "discarded" => ("Deleted", "neutral"),
         word @ ("bounced" | "refused") => (word, "bad"),

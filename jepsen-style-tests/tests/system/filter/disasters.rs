@@ -37,7 +37,7 @@ fn p3_deleted_and_refused_mail_leaves_no_trace_and_a_receipt_says_so() {
     assert!((1..=3).filter(|id| files_contain(&panel.nodes.data(*id), b"Canary deleted")).count() >= 2);
     panel.digest(acme, ANN);
     site.act(&format!("{id}-0"), "delete").assert_ok();
-    wait_for("the first deletion", PATIENCE, || said(panel, &format!("trace {id}")).contains("discarded"));
+    wait_for("the first deletion", PATIENCE, || said(panel, &format!("trace {id}")).contains("deleted "));
     panel
         .key(&panel.administrator(acme), &[])
         .get(&format!("{}/quarantine/{id}-1/text", acme.path))
@@ -50,7 +50,7 @@ fn p3_deleted_and_refused_mail_leaves_no_trace_and_a_receipt_says_so() {
     });
     let story = said(panel, &format!("trace {id} --receipt {at}/receipt.html"));
     println!("{story}");
-    assert_has(&run(&format!("receipt verify {at}/receipt.html --ca {at}/pki/ca.crt")), &["discarded"]);
+    assert_has(&run(&format!("receipt verify {at}/receipt.html --ca {at}/pki/ca.crt")), &["deleted "]);
     let refusal = site.fate_at(1, &letter(ANN, "Buy", GTUBE));
     assert_has(&said(panel, &format!("trace {}", refusal.rsplit('=').next().unwrap())), &["refused as spam"]);
 
@@ -211,7 +211,7 @@ fn p1_the_directories_of_level_17_open() {
             &[if to == "tolerant" { "Filter: clean" } else { "Filter: recovered" }, SUSPICIOUS],
         );
     }
-    assert_has(&said(&panel, &format!("trace {id}")), &["as spam for deleted@", "discarded"]);
+    assert_has(&said(&panel, &format!("trace {id}")), &["as spam for deleted@", "deleted "]);
     for (path, text) in [("filter", "20.5"), ("senders", "pest.example"), ("mailboxes/tolerant/filter", "12")]
     {
         api.get(&format!("{customer}/domains/acme.example/{path}")).assert_text(text);

@@ -143,7 +143,7 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
 
     panel.nodes.set_route("acme.example", &["--to", "relay.example,backup.example", "--lifetime", "2d"]);
     let listed = printed(&panel, &["route", "list"]);
-    assert_eq!(listed.lines().filter(|line| line.ends_with("  guarded")).count(), 2, "{listed}");
+    assert_eq!(listed.lines().filter(|line| line.ends_with("  customer route")).count(), 2, "{listed}");
     let freed = printed(&panel, &["route", "set", "acme.example", "--to", "inner.example"]);
     assert!(freed.contains("no longer a customer route"), "{freed}");
     send(&panel, "freed@acme.example");
@@ -209,7 +209,7 @@ fn administrators_set_and_check_the_relay_on_any_node() {
     panel.nodes.set_route("acme.example", &["--max-connections", "2"]);
     assert_eq!(set(&panel, &acme, "typo.example", "require").assert_ok().json()["check"], Value::Null);
     assert!(printed(&panel, &["route", "list"]).contains("max-connections 2"));
-    assert!(printed(&panel, &["route", "list"]).contains("  guarded"));
+    assert!(printed(&panel, &["route", "list"]).contains("  customer route"));
 
     // A claim without proof neither shows nor changes the owner's route.
     let rival = panel.unproven_customer("Rival", "acme.example", false);

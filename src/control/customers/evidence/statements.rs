@@ -59,7 +59,7 @@ impl Caller {
             {
                 format!("needs a text and an author, of up to {TEXT_BYTES_MAX} bytes")
             } else if it.text.to_lowercase().contains("compliant") {
-                "says \"compliant\", which is the auditor's judgement; state the facts instead".into()
+                "says \"compliant\", which is the auditor's verdict; state the facts instead".into()
             } else {
                 continue;
             };

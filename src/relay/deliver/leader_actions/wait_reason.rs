@@ -33,7 +33,7 @@ pub(crate) fn custody_text(queue: &Queue, message: &Message) -> Option<String> {
         return queue.awaits_lease(message).then(|| NO_LEASE.into());
     }
     let heir = roster.heir_of(home).map_or("another datacenter", |heir| roster.name_of(heir));
-    Some(format!("stranded in {} until {heir} adopts it", roster.name_of(home)))
+    Some(format!("awaiting takeover in {}, until {heir} adopts it", roster.name_of(home)))
 }
 
 /// Returns the pause for which a pending recipient waits.

@@ -335,7 +335,9 @@ fn settings_exist() {
 fn retired_terms_are_not_used() {
     let documents = read_all("md");
     let mut pages = pages_and_help(&documents, &[&RELAY_PARTS[..], &SERVICE_PARTS].concat());
-    pages.insert("README.md".into(), documents["README.md"].clone());
+    for file in ["README.md", "docs/reference/route-options.md"] {
+        pages.insert(file.into(), documents[file].clone());
+    }
     assert_none(&unwanted_terms(&pages, &RETIRED));
 }
 

@@ -46,7 +46,7 @@ holdfast_store_settings: {}
 # Further files for /etc/holdfast-logs, such as rclone.conf, as NAME: PATH on the controller.
 holdfast_store_files: {}
 
-# File for `holdfast apply`. Empty: routes, pauses and mailbox lists are left alone.
+# File for `holdfast apply`. Empty: routes, pauses and recipient lists are left alone.
 holdfast_routes: ""
 # Permits the removal of more than a fifth of the routes, or of a list.
 holdfast_routes_force: false
