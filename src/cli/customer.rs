@@ -43,7 +43,8 @@ pub(super) enum CustomerCommand {
         #[command(flatten)]
         access: Access,
     },
-    /// Give a customer to a reseller, or take it away. That removes its unconfirmed accounts
+    /// Give a customer to a reseller, or take it away. That removes its unconfirmed accounts,
+    /// and the credentials, contacts and directories that the former reseller has set up
     #[command(group(ArgGroup::new("to").required(true)))]
     Move {
         /// The customer's id, or one of its proven domains
@@ -54,6 +55,9 @@ pub(super) enum CustomerCommand {
         /// Leave it without a reseller
         #[arg(long, group = "to")]
         direct: bool,
+        /// Keep this credential, contact or directory of the former reseller's, or `all`
+        #[arg(long, value_name = "ID")]
+        keep: Vec<String>,
         #[command(flatten)]
         access: Access,
     },
@@ -87,12 +91,13 @@ pub(super) fn run(command: CustomerCommand) -> anyhow::Result<()> {
             access.show(&access.call(ShowSso { customer, allows_passwords: allow_passwords })?, print_sso);
             Ok(())
         }
-        CustomerCommand::Move { customer, reseller, direct: _, access } => {
-            access.show(&access.call(MoveCustomer { customer, reseller })?, |it| {
+        CustomerCommand::Move { customer, reseller, direct: _, keep, access } => {
+            access.show(&access.call(MoveCustomer { customer, reseller, keep })?, |it| {
                 match it.name.as_ref().zip(it.mail_access) {
                     Some((name, sees)) => println!("{name} manages the customer, and sees {}.", sees.label()),
                     None => println!("The customer has no reseller."),
                 }
+                it.ended.iter().for_each(|it| println!("Removed {}.", it.words()));
             });
             Ok(())
         }

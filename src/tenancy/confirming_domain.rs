@@ -1,39 +1,17 @@
 //! Pure. The one domain whose TXT record confirms a customer's accounts. Staff must not be able to
 //! choose it.
 //!
-//! | event | the confirming domain |
-//! | --- | --- |
-//! | the customer is created | is the one that it is created with |
-//! | it is removed before any proof | is the first domain that was or will be proven |
-//! | a confirmed account removes it | is the oldest proven domain that such an account added, if any |
-//! | it is removed otherwise, or assigned away | stays |
-//! | while it is not the customer's, such an account proves a domain that one added | is that |
-//! | an operator names another | is that |
-//!
-//! A customer for which none is stored has its oldest proven domain.
+//! It is the domain with which the customer was created. If that is removed without a proof, it is
+//! the first that was proven. It confirms nobody once the customer has lost it; an operator can then
+//! name another. A customer for which none is stored has its oldest proven domain.
 
 use super::customer::{ConfirmingDomain, Customer};
 use super::domain::Domain;
 use super::error::ServiceResult;
 use super::filter::place;
 use super::ids::CustomerId;
-use super::timestamp::Timestamp;
 use super::transaction::Transaction;
 use super::view::View;
-
-/// Lists the proven domains that `keep` accepts, each after the time of its proof.
-fn proven(
-    view: &View<'_>,
-    customer: &CustomerId,
-    keep: fn(&Domain) -> bool,
-) -> ServiceResult<Vec<(Timestamp, String)>> {
-    Ok(view
-        .all(&Domain::prefix(customer))?
-        .into_iter()
-        .filter(keep)
-        .filter_map(|it| Some((it.proven_at?, it.name)))
-        .collect())
-}
 
 /// Returns a customer's confirming domain.
 pub fn of(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Option<ConfirmingDomain>> {
@@ -43,10 +21,18 @@ pub fn of(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Option<Confir
     Ok(oldest(view, customer)?.map(|name| ConfirmingDomain { name, was_proven: true, first_proven: None }))
 }
 
+/// Returns its name, unless the customer has lost it.
+pub fn in_force(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Option<String>> {
+    let Some(ConfirmingDomain { name, was_proven, .. }) = of(view, customer)? else { return Ok(None) };
+    let is_owned = view.get(&Domain::key(customer, &name))?.is_some_and(|it| it.proven_at.is_some());
+    Ok((is_owned || !was_proven).then_some(name))
+}
+
 /// Returns the first proven among a customer's present and former domains.
 fn oldest(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Option<String>> {
-    let all = proven(view, customer, |_| true)?.into_iter().chain(place::former_domains(view, customer)?);
-    Ok(all.min().map(|(_, name)| name))
+    let claims = view.all(&Domain::prefix(customer))?;
+    let proven = claims.into_iter().filter_map(|it| Some((it.proven_at?, it.name)));
+    Ok(proven.chain(place::former_domains(view, customer)?).min().map(|(_, name)| name))
 }
 
 /// Stores a proven domain as the confirming one, or none.
@@ -76,45 +62,16 @@ pub(super) fn keep(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult<()
     }
 }
 
-/// Follows the proof of `claim` by somebody who speaks for the customer.
-pub fn follow_proof(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult<()> {
-    let name = of(tx, &claim.customer)?.map(|it| it.name);
-    let is_owned = proven(tx, &claim.customer, |_| true)?.iter().any(|it| Some(&it.1) == name.as_ref());
-    if claim.added_by_customer && !is_owned {
-        set(tx, &claim.customer, Some(claim.name.clone()))
-    } else {
-        Ok(())
-    }
+/// Follows the removal of `claim`.
+pub fn follow_removal(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult<()> {
+    let unproven = of(tx, &claim.customer)?.filter(|it| it.name == claim.name && !it.was_proven);
+    unproven.map_or(Ok(()), |it| set(tx, &claim.customer, it.first_proven))
 }
 
-/// Follows the removal of `claim`. `is_by_customer` is true if the one who removed it speaks for the customer.
-pub fn follow_removal(tx: &mut Transaction<'_>, claim: &Domain, is_by_customer: bool) -> ServiceResult<()> {
-    let Some(present) = of(tx, &claim.customer)?.filter(|it| it.name == claim.name) else { return Ok(()) };
-    if !present.was_proven {
-        return set(tx, &claim.customer, present.first_proven);
-    }
-    match successor(tx, claim, is_by_customer)? {
-        Some(next) => set(tx, &claim.customer, Some(next)),
-        None => Ok(()),
-    }
-}
-
-/// Returns the domain that takes the place of `removed`, if that is the confirming one.
-fn successor(view: &View<'_>, removed: &Domain, is_by_customer: bool) -> ServiceResult<Option<String>> {
-    let own = proven(view, &removed.customer, |it| it.added_by_customer)?.into_iter();
-    Ok(own.filter(|it| is_by_customer && it.1 != removed.name).min().map(|(_, name)| name))
-}
-
-/// Warns if the proven `claim` would stay the confirming domain after its removal, beside other proven ones.
-pub fn warning(view: &View<'_>, claim: &Domain, is_by_customer: bool) -> ServiceResult<Option<String>> {
-    let stays = of(view, &claim.customer)?.is_some_and(|it| it.name == claim.name)
-        && successor(view, claim, is_by_customer)?.is_none()
-        && proven(view, &claim.customer, |_| true)?.len() > 1;
-    Ok(stays.then(|| {
-        format!(
-            "{} stays your confirming domain: whoever controls its DNS can confirm accounts. If you give it up, ask \
-             support to name another.",
-            claim.name
-        )
+/// Warns of the removal of the proven `claim`, if it is the confirming domain and others stay.
+pub fn warning(view: &View<'_>, claim: &Domain) -> ServiceResult<Option<String>> {
+    let is_it = of(view, &claim.customer)?.is_some_and(|it| it.name == claim.name);
+    Ok((is_it && view.names(&Domain::prefix(&claim.customer)).len() > 1).then(|| {
+        format!("No DNS record can confirm an account without {}, until support names another domain.", claim.name)
     }))
 }

@@ -7,7 +7,7 @@ use holdfast_core::queue::Queue;
 use serde::{Deserialize, Serialize};
 
 use super::error::{ServiceError, ServiceResult, sentence};
-use super::ids::CustomerId;
+use super::ids::{CustomerId, PersonId, Realm};
 use super::input;
 use super::kind::Kind;
 use super::moment::Beginning;
@@ -41,11 +41,22 @@ pub struct Domain {
     /// The last recovery of its mail by somebody who might redirect it, and may not read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unread_recovery_at: Option<Timestamp>,
-    /// True if a confirmed account of the customer made the claim, and any proof of it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub added_by_customer: bool,
+    /// The setup that its proof allows; `None` if the customer itself has verified it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub setup: Option<Setup>,
     /// The time of the claim.
     pub created_at: Timestamp,
+}
+
+/// The [right](super::routing_right) to set a new domain up without the customer's consent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setup {
+    /// The organization that has verified the domain.
+    pub by: Realm,
+    /// The account, if that is the customer's own. Its other unconfirmed accounts may be anybody's.
+    pub account: Option<PersonId>,
+    /// True once a list of the domain was deleted, so that the next is not the first.
+    pub had_list: bool,
 }
 
 impl Domain {
@@ -117,7 +128,7 @@ pub fn claim(
         locked_down_at: None,
         redirected: None,
         unread_recovery_at: None,
-        added_by_customer: false,
+        setup: None,
         created_at: tx.now(),
     };
     domain.save(tx)?;

@@ -14,6 +14,8 @@
 //! | `permission`, `principal` | the matrix of roles; the rights of one caller |
 //! | `customer`, `domain`, `person`, `invitation`, `api_key`, `session` | records and their rules |
 //! | `reseller` | resellers, and their terms with each customer |
+//! | `maker`, `leftovers` | who has set something up; what a reseller leaves behind |
+//! | `routing_right` | who may change where mail goes |
 //! | `customer_search` | the customers that a search means |
 //! | `ownership`, `dns_checks` | who gets a domain; its TXT and MX records |
 //! | `confirming_domain` | the domain whose TXT record confirms accounts |
@@ -79,6 +81,7 @@ pub mod invitation;
 pub mod kind;
 pub mod lapsed_logins;
 pub mod last_results;
+pub mod leftovers;
 pub mod life_events;
 pub mod login_link;
 pub mod logo;
@@ -87,6 +90,7 @@ mod mail_composing;
 pub mod mail_html;
 pub mod mailbox_user;
 pub mod mailboxes;
+pub mod maker;
 pub mod merging;
 mod moment;
 pub mod notices;
@@ -115,6 +119,7 @@ pub mod rewrite;
 pub mod route;
 pub mod route_advice;
 pub mod route_host;
+pub mod routing_right;
 pub mod secret;
 pub mod sending;
 pub mod sent_forms;

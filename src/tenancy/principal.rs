@@ -29,6 +29,7 @@ use super::view::View;
 
 const UNCONFIRMED: &str = "Our staff or your reseller set up this account's login, so your organization must confirm \
                            the account first. An administrator does that under People.";
+const NO_SUPPORT: &str = "The customer has not allowed support to see this. Its administrator can do so under Settings.";
 
 /// The verified proof of a caller's identity.
 #[derive(Clone, Debug)]
@@ -303,34 +304,54 @@ impl Principal {
         self.require_at(view, customer, permission).is_ok()
     }
 
-    /// Decides whether the caller may use `permission` at a customer. Every way to a customer's mail asks this.
+    /// Decides whether the caller may use `permission` at a customer.
     fn require_at(&self, view: &View<'_>, customer: &Customer, permission: Permission) -> ServiceResult<()> {
         self.require(permission)?;
-        let detail = permission.detail();
-        let is_staff = self.actor.is_staff;
-        let refusal = if detail.is_some() && is_staff && !self.actor.us_person {
-            "Staff must be marked as US persons to see who writes to a customer."
-        } else if detail == Some(Detail::Content) && is_staff && !customer.admits_reading(view.now()) {
-            "The customer has not allowed our staff to read its mail. Its administrator can do so under Settings."
-        } else if self.actor.is_reseller && detail > customer.resellers_access().detail() {
-            match customer.resellers_access() {
-                MailAccess::None => {
-                    "The customer does not let its reseller see its mail. Its administrator can allow that under Settings."
-                }
-                _ => {
-                    "The customer has not allowed its reseller to read its mail. Its administrator can do so under Settings."
-                }
+        let is_limited = self.role == Role::Support && self.role.needs_consent(permission);
+        let refusal = match permission.detail() {
+            Some(detail) => self.why_hidden(view, customer, detail),
+            None if is_limited && !self.us_person => {
+                Some("Support staff must be marked as US persons to read a customer's activity.")
             }
-        } else if self.role != Role::Support || !self.role.needs_consent(permission) {
-            return Ok(());
-        } else if permission == Permission::ActivityView && !self.us_person {
-            "Support staff must be marked as US persons to read a customer's activity."
-        } else if !customer.admits_support(view.now()) {
-            "The customer has not allowed support to see this. Its administrator can do so under Settings."
-        } else {
-            return Ok(());
+            None => (is_limited && !customer.admits_support(view.now())).then_some(NO_SUPPORT),
         };
-        Err(ServiceError::Forbidden(refusal.into()))
+        refusal.map_or(Ok(()), |why| Err(ServiceError::Forbidden(why.into())))
+    }
+
+    /// Returns why `detail` of a customer's mail is hidden from the caller, whatever their permissions.
+    ///
+    /// Everything that shows an address, a subject or a text asks this.
+    pub fn why_hidden(&self, view: &View<'_>, customer: &Customer, detail: Detail) -> Option<&'static str> {
+        let Actor { is_staff, is_reseller, us_person, .. } = self.actor;
+        Some(if self.withheld.is_some_and(|least| detail >= least) {
+            UNCONFIRMED
+        } else if is_staff && !us_person {
+            "Staff must be marked as US persons to see who writes to a customer."
+        } else if is_staff && detail == Detail::Content && !customer.admits_reading(view.now()) {
+            "The customer has not allowed our staff to read its mail. Its administrator can do so under Settings."
+        } else if self.role == Role::Support && !customer.admits_support(view.now()) {
+            NO_SUPPORT
+        } else if is_reseller && customer.resellers_access() == MailAccess::None {
+            "The customer does not let its reseller see its mail. Its administrator can allow that under Settings."
+        } else if is_reseller && Some(detail) > customer.resellers_access().detail() {
+            "The customer has not allowed its reseller to read its mail. Its administrator can do so under Settings."
+        } else {
+            return None;
+        })
+    }
+
+    /// True for the customer's confirmed accounts and keys. Only they give consent, or confirm an account.
+    pub fn speaks_for_customer(&self) -> bool {
+        !self.actor.is_provider() && self.withheld.is_none()
+    }
+
+    /// Returns the organization for which the caller works. A key works for its maker's.
+    pub fn employer(&self) -> Realm {
+        match &self.reseller {
+            _ if self.actor.is_staff => Realm::Staff,
+            Some(id) => Realm::Reseller(id.clone()),
+            None => self.realm.clone(),
+        }
     }
 
     /// Reads a customer that the caller may know of. Checks no permission.

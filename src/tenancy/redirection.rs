@@ -4,18 +4,7 @@
 //! mail, and only those who may read that mail can recover it. Nor does mail that others have
 //! recovered before follow such a change.
 //!
-//! A domain's server gets its mail and its users' login links. Where the service requires consent
-//! to redirect mail, these may change a route, an alias, a directory, or a mailbox's aliases or
-//! managers:
-//!
-//! | who | may |
-//! | --- | --- |
-//! | staff | only a superuser who is a US person, while the customer consents to reading |
-//! | a reseller | only while it may read quarantined text; likewise to remove a verified domain |
-//! | an unconfirmed account | never |
-//!
-//! An assigned domain then needs its TXT record too. A change outlasts the consent under which it
-//! was made. Operators are not bound by any of this.
+//! [`routing_right`](super::routing_right) decides who may make such a change.
 
 use std::collections::BTreeSet;
 

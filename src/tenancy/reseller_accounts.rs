@@ -1,16 +1,15 @@
 //! Pure. Tells a customer's own accounts from those that its reseller may hold.
 //!
-//! A reseller sees the links that it issues, and often runs the customer's DNS. So it must not be
-//! able to confirm an account, nor to take away those who can.
+//! A reseller sees the links that it issues, and often runs the customer's DNS. So an unconfirmed
+//! account counts as the reseller's, unless our staff have invited it. The one exception is the
+//! *first administrator*: the oldest without a reseller's address, while the customer has none of
+//! its own.
 //!
-//! An *owner* is an administrator who is confirmed, whom our staff invited last, or who has
-//! accepted as the *first administrator*: the oldest without a reseller's address. One must stay.
-//!
-//! | the customer has | a TXT record confirms |
-//! | --- | --- |
-//! | a confirmed administrator who can log in | nobody |
-//! | only other owners | those, and other accounts that our staff invited last |
-//! | no owner yet | the same, and its first administrator |
+//! | account | a TXT record confirms it | the reseller may change it | when the customer leaves |
+//! | --- | --- | --- | --- |
+//! | the reseller's | never | yes | it ends |
+//! | an own administrator; one must stay | unless a confirmed one can | no | it stays |
+//! | any other | the same | but not give it more rights | it stays |
 
 use std::collections::BTreeSet;
 
@@ -18,79 +17,97 @@ use super::customer::Customer;
 use super::error::{ServiceError, ServiceResult};
 use super::ids::{Realm, ResellerId};
 use super::permission::Role;
-use super::person::Person;
+use super::person::{Person, PersonRef};
 use super::transaction::Transaction;
 use super::view::View;
 
-/// True for an administrator who counts as the customer's own.
-fn is_owner(person: &Person) -> bool {
-    person.role == Role::CustomerAdmin && !may_be_resellers(person)
-}
-
 /// True for an unconfirmed account whose last invitation did not come from our staff.
-fn may_be_resellers(person: &Person) -> bool {
+fn is_doubtful(person: &Person) -> bool {
     person.withheld.is_some() && person.inviter.as_ref().is_some_and(|it| it.person.realm != Realm::Staff)
 }
 
-/// Returns the reseller of the account's customer.
-pub fn reseller_of(view: &View<'_>, person: &Person) -> ServiceResult<Option<ResellerId>> {
-    let customer = person.realm.customer().map(|id| Customer::load(view, id)).transpose()?.flatten();
+/// True for an administrator who is beyond that doubt.
+fn is_owner(person: &Person) -> bool {
+    person.role == Role::CustomerAdmin && !is_doubtful(person)
+}
+
+/// Returns the reseller of a customer's `realm`.
+fn reseller_of(view: &View<'_>, realm: &Realm) -> ServiceResult<Option<ResellerId>> {
+    let customer = realm.customer().map(|id| Customer::load(view, id)).transpose()?.flatten();
     Ok(customer.and_then(|it| it.reseller).map(|it| it.id))
+}
+
+/// True if one of the reseller's people has the account's address, or had it when the account came into use.
+fn has_resellers_address(view: &View<'_>, person: &Person, reseller: &ResellerId) -> bool {
+    let key = PersonRef::address_key(&person.address, &Realm::Reseller(reseller.clone()));
+    person.had_resellers_address || view.has(&key)
+}
+
+fn first_administrator(view: &View<'_>, realm: &Realm, reseller: &ResellerId) -> ServiceResult<Option<Person>> {
+    let mut people = view.all(&Person::prefix(realm))?;
+    if people.iter().any(is_owner) {
+        return Ok(None);
+    }
+    // A reseller must not displace an account that is in use by taking its address later.
+    let is_excluded = |it: &Person| {
+        if it.is_active() { it.had_resellers_address } else { has_resellers_address(view, it, reseller) }
+    };
+    people.retain(|it| it.role == Role::CustomerAdmin && !is_excluded(it));
+    Ok(people.into_iter().min_by_key(|it| it.created_at))
+}
+
+/// True if `reseller` may hold the account.
+pub fn is_held_by(view: &View<'_>, person: &Person, reseller: &ResellerId) -> ServiceResult<bool> {
+    Ok(is_doubtful(person)
+        && first_administrator(view, &person.realm, reseller)?.is_none_or(|it| it.id != person.id))
+}
+
+/// Makes the first administrator of a reseller's customer an owner for good, once that account is in use.
+///
+/// Follows each acceptance, removal, and change of role or reseller.
+pub fn appoint_owner(tx: &mut Transaction<'_>, realm: &Realm) -> ServiceResult<()> {
+    let Some(reseller) = reseller_of(tx, realm)? else { return Ok(()) };
+    tx.guard(&Person::prefix(realm));
+    for person in tx.all(&Person::prefix(realm))? {
+        let is_candidate = person.role == Role::CustomerAdmin && person.is_active() && is_doubtful(&person);
+        if is_candidate && !person.had_resellers_address && has_resellers_address(tx, &person, &reseller) {
+            Person { had_resellers_address: true, ..person }.save(tx)?;
+        }
+    }
+    let first = first_administrator(tx, realm, &reseller)?.filter(Person::is_active);
+    first.map_or(Ok(()), |it| Person { inviter: None, ..it }.save(tx))
 }
 
 /// Refuses if `person` is the last owner of a reseller's customer.
 pub fn require_other_owner(tx: &mut Transaction<'_>, person: &Person) -> ServiceResult<()> {
-    if !is_owner(person) || reseller_of(tx, person)?.is_none() {
+    if !is_owner(person) || reseller_of(tx, &person.realm)?.is_none() {
         return Ok(());
     }
     let people = Person::prefix(&person.realm);
     tx.guard(&people);
-    let replaces =
-        |it: &Person| it.id != person.id && is_owner(it) && (it.is_active() || !person.is_active());
+    let replaces = |it: &Person| it.id != person.id && is_owner(it) && (it.is_active() || !person.is_active());
     if tx.all(&people)?.iter().any(replaces) {
-        Ok(())
-    } else {
-        Err(ServiceError::Refused(format!(
-            "{} is the last of the organization's own administrators. First confirm another, or invite \
+        return Ok(());
+    }
+    Err(ServiceError::Refused(format!(
+        "{} is the last of the organization's own administrators. First confirm another, or invite \
          one and wait until the invitation is accepted.",
-            person.address
-        )))
-    }
+        person.address
+    )))
 }
 
-/// Makes the first administrator of a reseller's customer its owner, once that account is in use.
-///
-/// Follows each acceptance, removal, and change of role or reseller. Nothing displaces that person afterward.
-/// Also marks the accounts of the reseller's own people, who stay excluded after they have left it.
-pub fn appoint_owner(tx: &mut Transaction<'_>, realm: &Realm) -> ServiceResult<()> {
-    let customer = realm.customer().map(|id| Customer::load(tx, id)).transpose()?.flatten();
-    let Some(terms) = customer.and_then(|it| it.reseller) else { return Ok(()) };
-    tx.guard(&Person::prefix(realm));
-    let rule = DnsRule::of(tx, realm, &terms.id)?;
-    for person in tx.all(&Person::prefix(realm))? {
-        let is_candidate =
-            person.role == Role::CustomerAdmin && person.is_active() && may_be_resellers(&person);
-        if is_candidate && !person.had_resellers_address && rule.resellers_addresses.contains(&person.address)
-        {
-            Person { had_resellers_address: true, ..person }.save(tx)?;
-        }
-    }
-    rule.first.filter(Person::is_active).map_or(Ok(()), |it| Person { inviter: None, ..it }.save(tx))
-}
-
-/// Refuses if a reseller must not change, reset or remove `person`: an owner, or one who is due to be.
+/// Refuses if a reseller must not change, reset or remove `person`. It may still correct its first invitation.
 pub fn require_no_owner(view: &View<'_>, person: &Person) -> ServiceResult<()> {
-    let Some(reseller) = reseller_of(view, person)? else { return Ok(()) };
-    let first = DnsRule::of(view, &person.realm, &reseller)?.first;
-    if is_owner(person) || first.is_some_and(|it| it.id == person.id && it.is_active()) {
-        Err(ServiceError::Refused(format!(
+    let Some(reseller) = reseller_of(view, &person.realm)? else { return Ok(()) };
+    let is_in_use = person.role == Role::CustomerAdmin && person.is_active();
+    if is_owner(person) || is_in_use && !is_held_by(view, person, &reseller)? {
+        return Err(ServiceError::Refused(format!(
             "{} is one of the customer's own administrators. Only another of them, or our support, can change, \
-         reset or remove that account.",
+             reset or remove that account.",
             person.address
-        )))
-    } else {
-        Ok(())
+        )));
     }
+    Ok(())
 }
 
 /// Refuses if `role` and `domains` give more rights to an account that a reseller's customer holds itself.
@@ -106,63 +123,28 @@ pub fn require_no_wider_rights(
     } else {
         !domains.is_subset(&person.domains) && person.role.is_per_domain()
     };
-    if widens && !may_be_resellers(person) && reseller_of(view, person)?.is_some() {
-        Err(ServiceError::Refused(
-            "Only a confirmed administrator of the organization can give this account more rights.".into(),
-        ))
+    if widens && !is_doubtful(person) && reseller_of(view, &person.realm)?.is_some() {
+        let refusal = "Only a confirmed administrator of the organization can give this account more rights.";
+        return Err(ServiceError::Refused(refusal.into()));
+    }
+    Ok(())
+}
+
+/// Returns the reason why no TXT record confirms an account, if its customer's reseller could use one.
+pub fn dns_refusal(view: &View<'_>, person: &Person) -> ServiceResult<Option<&'static str>> {
+    let reseller = reseller_of(view, &person.realm)?.filter(|_| person.withheld.is_some());
+    let Some(reseller) = reseller else { return Ok(None) };
+    let may_confirm = |it: &Person| it.role == Role::CustomerAdmin && it.withheld.is_none() && it.is_active();
+    Ok(if view.all(&Person::prefix(&person.realm))?.iter().any(may_confirm) {
+        Some("Only a confirmed administrator of this organization can confirm this account.")
+    } else if !is_held_by(view, person, &reseller)? {
+        None
+    } else if has_resellers_address(view, person, &reseller) {
+        Some("This address belongs to the reseller. Invite the organization's own administrator instead.")
     } else {
-        Ok(())
-    }
-}
-
-/// Decides which accounts of a reseller's customer a TXT record confirms.
-pub struct DnsRule {
-    /// The first administrator, while the customer has no owner.
-    first: Option<Person>,
-    /// True if an administrator can confirm accounts.
-    has_confirmed: bool,
-    resellers_addresses: BTreeSet<String>,
-}
-
-impl DnsRule {
-    /// Reads the rule for a customer's `realm`.
-    pub fn of(view: &View<'_>, realm: &Realm, reseller: &ResellerId) -> ServiceResult<DnsRule> {
-        let people = view.all(&Person::prefix(realm))?;
-        let may_confirm =
-            |it: &Person| it.role == Role::CustomerAdmin && it.withheld.is_none() && it.is_active();
-        let resellers_people = view.all(&Person::prefix(&Realm::Reseller(reseller.clone())))?;
-        let former = people.iter().filter(|it| it.had_resellers_address);
-        let resellers_addresses =
-            BTreeSet::from_iter(resellers_people.iter().chain(former).map(|it| it.address.clone()));
-        let may_be_first =
-            |it: &&Person| it.role == Role::CustomerAdmin && !resellers_addresses.contains(&it.address);
-        let oldest = people.iter().filter(may_be_first).min_by_key(|it| it.created_at);
-        Ok(DnsRule {
-            has_confirmed: people.iter().any(may_confirm),
-            first: oldest.filter(|_| !people.iter().any(is_owner)).cloned(),
-            resellers_addresses,
-        })
-    }
-
-    /// True if the account ends when the customer leaves its reseller.
-    pub fn ends_with_reseller(&self, person: &Person) -> bool {
-        may_be_resellers(person) && self.refusal(person).is_some()
-    }
-
-    /// Returns the reason why no TXT record confirms this account, if there is one.
-    pub fn refusal(&self, person: &Person) -> Option<&'static str> {
-        let is_first = self.first.as_ref().is_some_and(|it| it.id == person.id);
-        if person.withheld.is_none() || !self.has_confirmed && (is_first || !may_be_resellers(person)) {
-            None
-        } else if !self.has_confirmed && self.resellers_addresses.contains(&person.address) {
-            Some("This address belongs to the reseller. Invite the organization's own administrator instead.")
-        } else if self.first.as_ref().is_some_and(|it| !it.is_active()) {
-            Some(
-                "Only a confirmed administrator of this organization can confirm this account. If its first \
-                 invitation went to a wrong address, remove that account.",
-            )
-        } else {
-            Some("Only a confirmed administrator of this organization can confirm this account.")
-        }
-    }
+        Some(
+            "Only a confirmed administrator of this organization can confirm this account. If its first \
+             invitation went to a wrong address, remove that account.",
+        )
+    })
 }

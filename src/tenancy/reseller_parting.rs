@@ -3,7 +3,8 @@
 //! The reseller's access, keys, brand and senders end at once. Unconfirmed accounts go, except the
 //! first administrator and those that our staff invited last; those that stay see no mail. Mailbox
 //! users are logged out of each domain whose server it replaced, as they are when it is allowed
-//! less. Settings from its defaults stay until another reseller's replace them.
+//! less. Settings from its defaults stay until another reseller's replace them. The customer chooses
+//! which of its [`leftovers`](super::leftovers) stay.
 
 use super::api_key::ApiKey;
 use super::customer::Customer;
@@ -15,7 +16,7 @@ use super::people;
 use super::permission::Detail;
 use super::person::Person;
 use super::reseller::Reseller;
-use super::reseller_accounts::DnsRule;
+use super::reseller_accounts::is_held_by;
 use super::sso::settings::Sso;
 use super::transaction::Transaction;
 use super::view::View;
@@ -48,10 +49,8 @@ pub fn ending_accounts(
     customer: &CustomerId,
     reseller: &ResellerId,
 ) -> ServiceResult<Vec<Person>> {
-    let rule = DnsRule::of(view, &Realm::Customer(customer.clone()), reseller)?;
-    let mut all = people_of(view, customer)?;
-    all.retain(|it| rule.ends_with_reseller(it));
-    Ok(all)
+    let is_ending = |it: Person| is_held_by(view, &it, reseller).map(|is| is.then_some(it)).transpose();
+    people_of(view, customer)?.into_iter().filter_map(is_ending).collect()
 }
 
 fn people_of(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Vec<Person>> {

@@ -329,6 +329,9 @@ pub struct MoveCustomer {
     pub customer: String,
     /// The reseller's id.
     pub reseller: Option<String>,
+    /// The ids of the former reseller's leftovers that stay, or `all`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keep: Vec<String>,
 }
 
 impl Operation for MoveCustomer {
@@ -339,13 +342,15 @@ impl Operation for MoveCustomer {
             .reseller
             .as_ref()
             .map_or("--direct".into(), |id| format!("--reseller {}", id.escape_debug()));
-        change(format!("customer move {} {to}", self.customer.escape_debug()))
+        let keep = String::from_iter(self.keep.iter().map(|id| format!(" --keep {}", id.escape_debug())));
+        change(format!("customer move {} {to}{keep}", self.customer.escape_debug()))
     }
 
     async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
         let caller = context.caller().await?;
         let id = of_customer(caller.customer_named(&self.customer))?;
-        let change = TermsChange { id: Some(self.reseller.unwrap_or_default()), mail_access: None };
+        let keep = Some(self.keep).filter(|ids| !ids.is_empty());
+        let change = TermsChange { id: Some(self.reseller.unwrap_or_default()), mail_access: None, keep };
         let any = Version("*".into());
         answer.end(of_customer(caller.change_terms(id.as_str(), &change, Some(&any)).await)?.value).await
     }

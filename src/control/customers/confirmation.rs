@@ -19,19 +19,22 @@ use holdfast_tenancy::dns_checks::DnsRecord;
 use holdfast_tenancy::domain::Domain;
 use holdfast_tenancy::filter::place;
 use holdfast_tenancy::person::Person;
-use holdfast_tenancy::reseller_accounts::{DnsRule, reseller_of};
 use holdfast_tenancy::sso::settings::Sso;
 use holdfast_tenancy::{
     Event, Permission, PersonId, Realm, RealmName, ServiceError, ServiceResult, Transaction, Version, View,
-    confirming_domain, outbox,
+    confirming_domain, outbox, reseller_accounts,
 };
 
 use super::caller::Caller;
 
-/// Returns the reason why no TXT record confirms an account, if its customer's reseller could use one.
+/// Returns the reason why no TXT record confirms an account, if there is one.
 pub(super) fn dns_refusal(view: &View<'_>, person: &Person) -> ServiceResult<Option<&'static str>> {
-    let rule = reseller_of(view, person)?.map(|id| DnsRule::of(view, &person.realm, &id)).transpose()?;
-    Ok(rule.and_then(|it| it.refusal(person)))
+    const LOST: &str = "The organization no longer has the domain that confirms its accounts. Ask a confirmed \
+                        administrator, or ask support to name another domain.";
+    let Some(customer) = person.realm.customer().filter(|_| person.withheld.is_some()) else { return Ok(None) };
+    let is_lost =
+        confirming_domain::of(view, customer)?.is_some() && confirming_domain::in_force(view, customer)?.is_none();
+    Ok(reseller_accounts::dns_refusal(view, person)?.or(is_lost.then_some(LOST)))
 }
 
 /// Returns the customer's confirming domain, with the token that confirms just this account.
@@ -43,8 +46,8 @@ fn proof(view: &View<'_>, person: &Person) -> ServiceResult<Option<Domain>> {
     proven.retain(|it| it.proven_at.is_some());
     let hash = view.keyed_hash("account", format!("{}/{}", person.id, person.key_epoch).as_bytes())?;
     let proof_token = HEXLOWER.encode(&hash[..20]);
-    let confirming = confirming_domain::of(view, customer)?;
-    Ok(confirming.zip(proven.pop()).map(|(it, any)| Domain { name: it.name, proof_token, ..any }))
+    let confirming = confirming_domain::in_force(view, customer)?;
+    Ok(confirming.zip(proven.pop()).map(|(name, any)| Domain { name, proof_token, ..any }))
 }
 
 /// Returns an account's version. It changes with each reset, after which somebody else may hold the account.
@@ -85,7 +88,7 @@ fn confirmed(person: &Person, how: &str) -> Event {
 impl Caller {
     /// True if the caller's word confirms an account.
     pub fn speaks_for_customer(&self) -> bool {
-        !self.principal.actor.is_provider() && self.principal.withheld.is_none()
+        self.principal.speaks_for_customer()
     }
 
     /// The same for an account of a customer or a reseller that the caller sees.
@@ -152,7 +155,7 @@ impl Caller {
     pub fn confirming_domain(&self, customer: &str) -> ServiceResult<Option<String>> {
         self.read(|view| {
             let id = self.principal.visible_customer(view, customer)?.id;
-            Ok(confirming_domain::of(view, &id)?.map(|it| it.name))
+            confirming_domain::in_force(view, &id)
         })
     }
 

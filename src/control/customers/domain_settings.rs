@@ -54,7 +54,7 @@ impl ShownSettings {
     pub(super) fn version(&self, view: &View<'_>, claim: &Domain) -> ServiceResult<Version> {
         let changed = self.0.changed().filter(|setting| setting.label.is_some());
         let values: Vec<_> = changed.map(|setting| (setting.name, setting.get(&self.0))).collect();
-        let claim = &Domain { redirected: None, unread_recovery_at: None, ..claim.clone() };
+        let claim = &Domain { redirected: None, unread_recovery_at: None, setup: None, ..claim.clone() };
         // Nodes that know no settings must compute the same version while none is set.
         if values.is_empty() { view.version(claim) } else { view.version(&(claim, values)) }
     }

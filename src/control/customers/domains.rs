@@ -24,7 +24,7 @@ use holdfast_tenancy::notices::notice::Notice;
 use holdfast_tenancy::redirection;
 use holdfast_tenancy::{
     CustomerId, DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp,
-    Version, Versioned, View, alias, confirming_domain, ownership,
+    Version, Versioned, View, alias, confirming_domain, ownership, routing_right,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -158,11 +158,7 @@ impl Caller {
     pub async fn claim_domain(&self, customer: &str, name: &str) -> ServiceResult<DomainInfo> {
         self.change(|tx| {
             let id = self.principal.customer(tx, customer, Permission::DomainsManage)?.id;
-            let claim = Domain {
-                added_by_customer: self.speaks_for_customer(),
-                ..domain::claim(tx, &id, "name", name)?
-            };
-            claim.save(tx)?;
+            let claim = domain::claim(tx, &id, "name", name)?;
             let event =
                 Event::customer(&id, format!("Added the domain {}", claim.name)).in_domain(&claim.name);
             Ok((self.domain_info(tx, &claim)?, event.under(Topic::Domains)))
@@ -198,13 +194,10 @@ impl Caller {
                     return Err(ownership::needs_assignment(&checked.name));
                 }
                 self.confirm_by_first_proof(tx, &access.domain)?;
-                access.domain.added_by_customer &= self.speaks_for_customer();
+                access.domain.setup = routing_right::of_proof(tx, &self.principal, &access.domain)?;
                 ownership::grant(tx, &mut access.domain)?;
                 let own_zone = self.principal.zone.as_deref().filter(|_| !self.principal.actor.is_staff);
                 digest_zone::follow_proof(tx, &access.domain, own_zone, self.principal.actor.is_reseller)?;
-                if self.speaks_for_customer() {
-                    confirming_domain::follow_proof(tx, &access.domain)?;
-                }
                 self.record(tx, ActivityKind::Change, access.event("Proved the domain by its TXT record"));
             }
             self.versioned_info(tx, &access.domain)
@@ -278,7 +271,7 @@ impl Caller {
                 self.record(tx, ActivityKind::Change, event);
                 self.tell_of_withdrawal(tx, &owner, &access.domain.name)?;
             }
-            access.domain.added_by_customer = false;
+            access.domain.setup = None;
             // The domain brings its relay along.
             if redirection::has_earlier_mail(tx, &access.domain)? {
                 access.domain.redirected = Some(self.service.beginning_now());
@@ -463,7 +456,7 @@ impl Caller {
             if access.domain != before.domain || route != route_before {
                 return Err(ServiceError::Changed);
             }
-            let warnings = warnings::of_removal(tx, &access, self.speaks_for_customer())?;
+            let warnings = warnings::of_removal(tx, &access)?;
             if access.is_owner() {
                 ownership::release(tx, &access.domain)?;
                 // Without a route, the removal of none makes the commit fail if one appears.
@@ -480,7 +473,7 @@ impl Caller {
                 tx.change_list(ListWrite { domain: name.clone(), change: ListChange::Drop, only_if });
             }
             tx.delete(&Domain::key(&access.customer.id, name));
-            confirming_domain::follow_removal(tx, &access.domain, self.speaks_for_customer())?;
+            confirming_domain::follow_removal(tx, &access.domain)?;
             let topic = if access.is_owner() { Topic::Access } else { Topic::Domains };
             self.record(
                 tx,

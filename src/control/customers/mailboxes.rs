@@ -9,6 +9,7 @@ use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList, address};
 use holdfast_tenancy::activity::{ActivityKind, Topic};
 use holdfast_tenancy::addresses::{self, Description};
 use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::domain::{Domain, Setup};
 use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::import::export;
 use holdfast_tenancy::mailboxes::{
@@ -17,7 +18,7 @@ use holdfast_tenancy::mailboxes::{
 use holdfast_tenancy::paging::cursor;
 use holdfast_tenancy::{
     DirectoryId, DomainAccess, PageRequest, Permission, ServiceError, ServiceResult, Version, Versioned,
-    View, alias, warnings,
+    View, alias, routing_right, warnings,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -173,6 +174,9 @@ impl Caller {
                 only_if: list.changed_by,
             });
             tx.delete(&LastChange::key(&access.domain));
+            if let Some(setup) = access.domain.setup.clone() {
+                Domain { setup: Some(Setup { had_list: true, ..setup }), ..access.domain.clone() }.save(tx)?;
+            }
             self.record(
                 tx,
                 ActivityKind::Change,
@@ -256,12 +260,18 @@ impl Caller {
         if !planned.addressees.is_empty() {
             let groups = planned.addressees.iter().filter(|it| it.is_group).count();
             let several = planned.addressees.iter().filter(|it| !it.aliases.is_empty()).count();
-            self.read(|view| self.require_may_route(view, &current.access.customer))?;
             planned.plan.addressees = Some(Addressees { with_aliases: several, groups });
             let addressees = planned.addressees.clone();
             let names = planned.names().clone();
             let description = Description::Source { addressees, names, is_whole };
-            let (regrouping, _) = self.service.plan_regrouping(&owner, description, [added, removed]).await?;
+            let (regrouping, stored) = self.service.plan_regrouping(&owner, description, [added, removed]).await?;
+            let DomainAccess { customer, domain } = &current.access;
+            // An export that comes back changes nobody's addresses.
+            if in_background(move || stored.links()).await??.by_name != regrouping.links.by_name
+                && !self.service.view(|view| routing_right::is_first_list(view, &self.principal, domain))
+            {
+                self.read(|view| self.require_may_route(view, customer))?;
+            }
             planned.plan.warnings.extend(warnings::of_regrouping(&owner, &regrouping));
         } else if is_whole && self.read(|view| addresses::count_further(view, &owner))? > 0 {
             let text =

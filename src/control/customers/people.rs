@@ -15,7 +15,7 @@ use holdfast_tenancy::dns_checks::DnsRecord;
 use holdfast_tenancy::invitation::{self, Invited, Invitee};
 use holdfast_tenancy::person::{Person, PersonRef};
 use holdfast_tenancy::reseller_accounts::{
-    appoint_owner, require_no_owner, require_no_wider_rights, require_other_owner, reseller_of,
+    appoint_owner, require_no_owner, require_no_wider_rights, require_other_owner,
 };
 use holdfast_tenancy::throttle::Pair;
 use holdfast_tenancy::{
@@ -232,7 +232,6 @@ impl Caller {
                 domains: domains?,
                 us_person: new.us_person,
             };
-            appoint_namesakes(tx, &invitee)?;
             let mut invited = invitation::invite(tx, "address", invitee)?;
             self.set_reach(tx, &mut invited.person, new.customers.as_deref(), new.notices)?;
             let event = event(&invited.person, "Invited", &format!(" as {}", rights(&invited.person)));
@@ -570,19 +569,6 @@ fn versioned(view: &View<'_>, person: Person, reader: &Principal) -> ServiceResu
             ..PersonInfo::of(person, view, reader)
         },
     })
-}
-
-/// Appoints the first administrators who have the address of a reseller's `invitee`, which would displace them.
-fn appoint_namesakes(tx: &mut Transaction<'_>, invitee: &Invitee) -> ServiceResult<()> {
-    let Some(reseller) = invitee.realm.reseller() else { return Ok(()) };
-    for namesake in tx.all(&PersonRef::by_address(&invitee.address))? {
-        if let Some(person) = tx.peek(&namesake.key())?.filter(|it| it.is_active() && it.inviter.is_some())
-            && reseller_of(tx, &person)?.as_ref() == Some(reseller)
-        {
-            appoint_owner(tx, &person.realm)?;
-        }
-    }
-    Ok(())
 }
 
 fn event(person: &Person, verb: &str, detail: &str) -> Event {

@@ -19,16 +19,16 @@ use holdfast_relay::deliver::host::guard::{Blocked, Guard};
 use holdfast_relay::deliver::host::own_addresses;
 use holdfast_tenancy::Timestamp;
 use holdfast_tenancy::Transaction;
-use holdfast_tenancy::activity::{ActivityKind, ActorKind};
+use holdfast_tenancy::activity::ActivityKind;
 use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::domain::Domain;
 use holdfast_tenancy::domain_status::DomainStatus;
 pub use holdfast_tenancy::domain_status::HELD;
 use holdfast_tenancy::filter::place::{self, quarantine_owner_of};
-use holdfast_tenancy::redirection;
+use holdfast_tenancy::{redirection, routing_right};
 use holdfast_tenancy::route::{last_check, own_route, route_version};
 use holdfast_tenancy::{
-    Detail, DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, alias, pasted,
+    DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, alias, pasted,
     route_host,
 };
 use schemars::JsonSchema;
@@ -184,7 +184,7 @@ impl Caller {
         let planned = self.commit(|tx| {
             let access = access(tx)?;
             let route = new_route(tx)?;
-            self.require_may_route(tx, &access.customer)?;
+            self.require_may_set(tx, &access)?;
             let is_at_stake = waiting_for_change(tx, name, &route)? > 0;
             match (is_at_stake || saving.always_checks).then(|| self.plan_check(tx, &access, &route)) {
                 Some(Err(ServiceError::TooMany(_))) if saving.force || !is_at_stake => Ok(None),
@@ -208,7 +208,7 @@ impl Caller {
         let stopped = self.commit(|tx| {
             let access = access(tx)?;
             let route = new_route(tx)?;
-            self.require_may_route(tx, &access.customer)?;
+            let is_first = self.require_may_set(tx, &access)?;
             let waiting = waiting_for_change(tx, name, &route)?;
             if let Some(why) = stop(tx, &route)? {
                 return Ok(Some(why));
@@ -222,7 +222,9 @@ impl Caller {
                 let forced = if is_forced { ". Confirmed although a server refuses mail" } else { "" };
                 let event = access.event(format!("Set the relay to {}{before}{forced}", summary(&route)));
                 self.record(tx, ActivityKind::Change, event);
-                self.note_redirection(tx, &access.domain, &route)?;
+                if !is_first {
+                    self.note_redirection(tx, &access.domain, &route)?;
+                }
                 let only_if = Some(entry.map_or(LogIndex(0), |entry| entry.made_by));
                 tx.set_route(RouteWrite { domain: name.clone(), change: RouteChange::Set(route), only_if });
             }
@@ -245,27 +247,20 @@ impl Caller {
 
     /// Refuses a change of where mail goes, or of whose it is, that needs the customer's consent and lacks it.
     pub(super) fn require_may_route(&self, view: &View<'_>, customer: &Customer) -> ServiceResult<()> {
-        let may_route = !self.routing_needs_consent()
-            || self.speaks_for_customer()
-            || self.principal.actor.kind == ActorKind::Operator
-            || self.principal.sees(view, customer, Detail::Content);
-        let refusal = match self.principal.withheld {
-            Some(_) => {
-                "Your organization must confirm your account before you can change where its mail goes or who \
-                 reads it. An administrator does that under People."
-            }
-            None => {
-                "Only the customer changes where its mail goes or who reads it. Its reseller, and superusers who \
-                 are US persons, can do so while its administrator allows them to read mail, under Settings."
-            }
-        };
-        may_route.then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal.into()))
+        if self.routing_needs_consent() { routing_right::require(view, &self.principal, customer) } else { Ok(()) }
+    }
+
+    /// The same for a domain's destination. Returns true if it is the first, which needs no consent.
+    fn require_may_set(&self, view: &View<'_>, access: &DomainAccess) -> ServiceResult<bool> {
+        let is_first = routing_right::is_first_destination(view, &self.principal, &access.domain)?;
+        if is_first { Ok(true) } else { self.require_may_route(view, &access.customer).map(|()| false) }
     }
 
     /// Returns that refusal for a page, which shows it in place of a form.
-    pub fn why_not_route(&self, customer: &str) -> Option<String> {
-        let check =
-            |view: &View<'_>| self.require_may_route(view, &self.principal.visible_customer(view, customer)?);
+    pub fn why_not_route(&self, customer: &str, domain: &str) -> Option<String> {
+        let check = |view: &View<'_>| {
+            self.require_may_set(view, &self.principal.domain(view, customer, domain, Permission::RouteView)?)
+        };
         self.routing_needs_consent().then(|| self.read(check).err())?.map(|why| why.to_string())
     }
 

@@ -72,14 +72,13 @@ pub(super) fn of_assignment(view: &View<'_>, access: &DomainAccess) -> ServiceRe
 pub(super) fn of_removal(
     view: &View<'_>,
     access: &DomainAccess,
-    is_by_customer: bool,
 ) -> ServiceResult<Vec<String>> {
     if !access.is_owner() {
         return Ok(Vec::new());
     }
     let mut all =
         warnings::of_lost_domain(view, LifeEvent::DomainRemoved, &quarantine_owner_of(&access.domain));
-    all.extend(confirming_domain::warning(view, &access.domain, is_by_customer)?);
+    all.extend(confirming_domain::warning(view, &access.domain)?);
     Ok(all)
 }
 
@@ -103,7 +102,7 @@ impl Caller {
             let access = |domain: &str, permission| self.principal.domain(view, customer, domain, permission);
             match change.event {
                 DomainEvent::Removal => {
-                    of_removal(view, &access(domain, Permission::DomainsManage)?, self.speaks_for_customer())
+                    of_removal(view, &access(domain, Permission::DomainsManage)?)
                 }
                 DomainEvent::Assignment => {
                     let access = access(domain, Permission::CustomersManage)?;

@@ -62,7 +62,7 @@ async fn page(cx: Context, is_stopped: bool) -> PageResult {
     let body = held.or_else(|| obstacle(&cx, route.state)).unwrap_or_else(|| {
         let settings = match &main {
             Some(main) => html! { (super::domains::alias_note(&cx, main, "/relay")) (facts(&route)) },
-            None if may_change => match caller.why_not_route(customer) {
+            None if may_change => match caller.why_not_route(customer, domain) {
                 Some(why) => html! { p { (why) } @if route.state == CustomerRouteState::Active { (facts(&route)) } },
                 None => form(&cx, &route, &version, is_stopped),
             },

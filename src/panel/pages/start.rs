@@ -50,7 +50,7 @@ pub(super) async fn start(cx: Context) -> PageResult {
         @if let Some(me) = cx.caller()?.principal().person.as_ref().filter(|_| is_unconfirmed) {
             (ui::callout(Tone::Info, html! { p {
                 @if cx.caller()?.routing_needs_consent() {
-                    "Your account cannot name your mail server or open quarantined mail until it is confirmed. "
+                    "Your account cannot open quarantined mail, or change a mail server that is already named, until it is confirmed. "
                 } @else {
                     "Mail flows either way, but your account cannot open quarantined mail until it is confirmed. "
                 }

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::maker::Maker;
 use crate::import::attributes::ADDRESS_ATTRIBUTES;
 use crate::kind::Kind;
 use crate::{CustomerId, DirectoryId, Key, Prefix, Timestamp, Transaction};
@@ -23,6 +24,9 @@ pub struct Directory {
     pub revision: u64,
     /// The time of that change.
     pub changed_at: Timestamp,
+    /// The one who has made that change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maker: Option<Maker>,
     /// Scheduled runs in a day, from 1 to 24.
     pub runs_per_day: u8,
     /// The source.

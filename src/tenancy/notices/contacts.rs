@@ -1,5 +1,7 @@
 //! Pure. The addresses and the webhook at which a customer is told.
 
+use std::collections::BTreeMap;
+
 use holdfast_core::smtp::address::Mailbox;
 use serde::{Deserialize, Serialize};
 
@@ -7,9 +9,10 @@ use super::webhook::{self, LastCall};
 use crate::customer::Customer;
 use crate::domain::Domain;
 use crate::kind::Kind;
+use crate::maker::Maker;
 use crate::outbox::{self, is_open_to_all_staff};
 use crate::undelivered::Undelivered;
-use crate::{CustomerId, Key, Prefix, ServiceError, ServiceResult, Transaction, View, input};
+use crate::{CustomerId, Key, Prefix, ServiceError, ServiceResult, Transaction, Version, View, input};
 
 /// Most addresses.
 pub const ADDRESSES_MAX: usize = 5;
@@ -17,6 +20,8 @@ pub const ADDRESSES_MAX: usize = 5;
 pub const MINUTES_DEFAULT: u32 = 15;
 /// The longest such wait.
 pub const MINUTES_MAX: u32 = 1440;
+/// The name of the webhook among the contacts.
+pub const WEBHOOK: &str = "webhook";
 
 /// A customer's webhook. It has no `Debug`, because it holds a secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +43,9 @@ pub struct Contacts {
     pub after_minutes: u32,
     /// True if staff without the mark have added to them. They then end with a restriction.
     pub is_by_unmarked_staff: bool,
+    /// The one who has named each address, and the [`WEBHOOK`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub makers: BTreeMap<String, Maker>,
 }
 
 impl Default for Contacts {
@@ -47,6 +55,7 @@ impl Default for Contacts {
             webhook: None,
             after_minutes: MINUTES_DEFAULT,
             is_by_unmarked_staff: false,
+            makers: BTreeMap::new(),
         }
     }
 }
@@ -65,6 +74,21 @@ impl Contacts {
     /// Returns the time that mail waits before they are told.
     pub fn wait_s(&self) -> u64 {
         u64::from(self.after_minutes) * 60
+    }
+
+    /// Returns their version. It leaves out the makers, which older nodes do not know.
+    pub fn version(&self, view: &View<'_>) -> ServiceResult<Version> {
+        view.version(&Contacts { makers: BTreeMap::new(), ..self.clone() })
+    }
+
+    /// Records `maker` for the addresses and the webhook that `old` lacks.
+    pub fn note_maker(&mut self, old: &Contacts, maker: &Maker) {
+        let addresses = self.addresses.iter().map(|it| (it.as_str(), old.addresses.contains(it)));
+        let webhook = self.webhook.iter().map(|it| (WEBHOOK, old.webhook.as_ref().is_some_and(|old| old.url == it.url)));
+        let maker_of = |(name, is_old): (&str, bool)| {
+            Some((name.to_owned(), if is_old { old.makers.get(name)? } else { maker }.clone()))
+        };
+        self.makers = addresses.chain(webhook).filter_map(maker_of).collect();
     }
 
     /// True if there is neither an address nor a webhook.
@@ -110,6 +134,11 @@ impl Contacts {
         }
         Ok(all)
     }
+}
+
+/// Returns a URL without its path, which may hold a token.
+pub fn origin(url: &str) -> String {
+    url.split(['/', '?', '#']).take(3).collect::<Vec<_>>().join("/")
 }
 
 /// Checks the typed addresses of `customer`, and drops repeats.

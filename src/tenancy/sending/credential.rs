@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::ServiceResult;
 use crate::ids::{CredentialId, CustomerId};
 use crate::kind::Kind;
+use crate::maker::Maker;
 use crate::record::{Key, Prefix};
 use crate::timestamp::Timestamp;
 use crate::transaction::Transaction;
@@ -132,6 +133,9 @@ pub struct SendingCredential {
     pub awaits_approval: bool,
     /// True if staff who are no US persons made it.
     pub is_by_unmarked_staff: bool,
+    /// The one who has created it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maker: Option<Maker>,
     /// The end, if it has one.
     pub expires_at: Option<Timestamp>,
     /// The time of creation.

@@ -28,6 +28,9 @@ pub struct DirectoryInfo {
     pub always_accepted: Vec<String>,
     /// Scheduled runs in a day.
     pub runs_per_day: u8,
+    /// The person or key that has last set it up; null if that is not on record.
+    #[serde(default)]
+    pub made_by: Option<String>,
     /// The settings of LDAP or Active Directory.
     pub ldap: Option<LdapInfo>,
     /// The settings of Microsoft 365.
@@ -153,6 +156,7 @@ impl DirectoryInfo {
                 .flat_map(|it| it.always.iter().map(|name| written(name, &it.domain)))
                 .collect(),
             runs_per_day: directory.runs_per_day,
+            made_by: directory.maker.as_ref().map(|it| it.name.clone()),
             ldap,
             microsoft_365,
             state,

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use holdfast_base::clock;
 use holdfast_core::queue::feature_level;
+use holdfast_tenancy::leftovers::remove_directory;
+use holdfast_tenancy::maker::Maker;
 use holdfast_tenancy::activity::Topic;
 use holdfast_tenancy::allowance::{Allowance, Renewal};
 use holdfast_tenancy::directory::feed::Feed;
@@ -58,7 +60,7 @@ fn blank(customer: CustomerId, kind: DirectoryKind) -> Directory {
     };
     let id = DirectoryId::from([0; _]);
     let changed_at = Default::default();
-    Directory { customer, id, name: kind.label().into(), revision: 0, changed_at, runs_per_day: 24, source }
+    Directory { customer, id, name: kind.label().into(), revision: 0, changed_at, maker: None, runs_per_day: 24, source }
 }
 
 fn event(directory: &Directory, verb: &str) -> Event {
@@ -181,6 +183,13 @@ impl Caller {
         self.read(|view| open_domains(view, &directory))
     }
 
+    /// Checks that the caller may set a directory up, and returns them as its maker.
+    fn directory_maker(&self, view: &View<'_>, customer: &str) -> ServiceResult<Option<Maker>> {
+        let customer = self.principal.visible_customer(view, customer)?;
+        self.require_may_route(view, &customer)?;
+        Maker::of(view, &self.principal, &customer).map(Some)
+    }
+
     /// Adds a directory. It changes no list until a preview is confirmed.
     pub async fn add_directory(
         &self,
@@ -198,10 +207,10 @@ impl Caller {
         }
         self.change(|tx| {
             self.for_directories(tx, customer, Permission::MailboxesChange)?;
-            self.require_may_route(tx, &self.principal.visible_customer(tx, customer)?)?;
+            let maker = self.directory_maker(tx, customer)?;
             require_level(tx, feature_level::DIRECTORIES)?;
             tx.reserve(&Directory::prefix(&new.customer), DIRECTORIES_MAX, "directories")?;
-            let directory = Directory { id: tx.new_id(), ..new.clone() };
+            let directory = Directory { id: tx.new_id(), maker, ..new.clone() };
             Ok((store(tx, directory, settings)?.value, event(&new, "Added")))
         })
         .await
@@ -218,12 +227,12 @@ impl Caller {
         let new = settings.applied_to(old.clone())?;
         self.refuse_forbidden(&new.source).await?;
         self.change(|tx| {
-            self.require_may_route(tx, &self.principal.visible_customer(tx, place.0)?)?;
+            let maker = self.directory_maker(tx, place.0)?;
             if self.find_directory(tx, place, Permission::MailboxesChange)? != old {
                 return Err(ServiceError::Changed);
             }
             DirectoryInfo::of(tx, &old)?.version.check(expected)?;
-            Ok((store(tx, new.clone(), settings)?, event(&new, "Changed")))
+            Ok((store(tx, Directory { maker, ..new.clone() }, settings)?, event(&new, "Changed")))
         })
         .await
     }
@@ -258,11 +267,7 @@ impl Caller {
         self.change(|tx| {
             let directory = self.find_directory(tx, place, Permission::MailboxesChange)?;
             DirectoryInfo::of(tx, &directory)?.version.check(expected)?;
-            Feed::of(tx, &directory)?
-                .iter()
-                .for_each(|feed| Feed::end(tx, &directory.customer, &feed.domain));
-            tx.delete(&Runs::key(&directory));
-            tx.delete(&directory.key());
+            remove_directory(tx, &directory)?;
             Ok(((), event(&directory, "Removed")))
         })
         .await

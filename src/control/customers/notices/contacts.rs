@@ -1,11 +1,14 @@
 //! Reads and changes a customer's contacts, and sends them a test.
 
+use std::collections::BTreeMap;
+
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::activity::{ActivityKind, Topic};
 use holdfast_tenancy::allowance::{Allowance, Renewal};
 use holdfast_tenancy::customer::Customer;
-use holdfast_tenancy::notices::contacts::{self, Contacts, MINUTES_MAX, Webhook};
+use holdfast_tenancy::notices::contacts::{self, origin, Contacts, MINUTES_MAX, Webhook};
 use holdfast_tenancy::notices::notice::Notice;
+use holdfast_tenancy::maker::Maker;
 use holdfast_tenancy::notices::outage::Outage;
 use holdfast_tenancy::notices::pending;
 use holdfast_tenancy::notices::webhook::{self, LastCall};
@@ -34,6 +37,8 @@ pub struct Notices {
     pub after_minutes: u32,
     /// The key of the webhook's signatures. Only the answer that makes it has it.
     pub webhook_secret: Option<String>,
+    /// The person or key that has named each address, and the `webhook`, as far as that is on record.
+    pub made_by: BTreeMap<String, String>,
     /// The result of the webhook's last call.
     pub last_call: Option<LastCall>,
     /// The outages that were told, and have not ended.
@@ -90,11 +95,6 @@ fn load(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Contacts> {
     Ok(view.get(&Contacts::key(customer))?.unwrap_or_default())
 }
 
-/// Returns a URL without its path, which may hold a token.
-fn origin(url: &str) -> String {
-    url.split(['/', '?', '#']).take(3).collect::<Vec<_>>().join("/")
-}
-
 fn words(contacts: &Contacts) -> String {
     let all = Vec::from_iter(
         contacts.addresses.iter().cloned().chain(contacts.webhook.iter().map(|it| origin(&it.url))),
@@ -136,10 +136,11 @@ impl Caller {
             webhook: contacts.webhook.as_ref().map(url),
             after_minutes: contacts.after_minutes,
             webhook_secret: None,
+            made_by: contacts.makers.iter().map(|(name, it)| (name.clone(), it.name.clone())).collect(),
             last_call: view.peek(&LastCall::key(customer))?,
             outages,
         };
-        Ok(Versioned { version: view.version(&contacts)?, value })
+        Ok(Versioned { version: contacts.version(view)?, value })
     }
 
     /// Returns a customer's contacts.
@@ -179,7 +180,7 @@ impl Caller {
             let customer = authorise(tx)?;
             let id = &customer.id;
             let old = load(tx, &customer.id)?;
-            tx.version(&old)?.check(expected)?;
+            old.version(tx)?.check(expected)?;
             let new = self.changed_contacts(tx, &customer, &old, update)?;
             if new.is_empty() {
                 tx.delete(&Contacts::key(id));
@@ -233,8 +234,9 @@ impl Caller {
             addresses: addresses.unwrap_or_else(|| old.addresses.clone()),
             webhook,
             after_minutes,
-            ..*old
+            ..old.clone()
         };
+        new.note_maker(old, &Maker::of(tx, &self.principal, customer)?);
         let actor = &self.principal.actor;
         new.is_by_unmarked_staff =
             !new.is_empty() && (old.is_by_unmarked_staff || new != *old && actor.is_unmarked_provider());
@@ -246,7 +248,7 @@ impl Caller {
         let (mut addresses, version) = self.read(|view| {
             let contacts =
                 load(view, &self.principal.customer(view, customer, Permission::SettingsChange)?.id)?;
-            Ok((contacts.addresses.clone(), view.version(&contacts)?))
+            Ok((contacts.addresses.clone(), contacts.version(view)?))
         })?;
         addresses.push(address.into());
         let update = NoticesUpdate { addresses: Some(addresses), ..NoticesUpdate::default() };

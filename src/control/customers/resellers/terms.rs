@@ -12,7 +12,10 @@
 
 use holdfast_tenancy::activity::ActivityKind;
 use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::directory::settings::Directory;
 use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::leftovers::{self, Leftover};
+use holdfast_tenancy::sending::credential::SendingCredential;
 use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::person::Person;
 use holdfast_tenancy::reseller::{self, Reseller};
@@ -21,7 +24,7 @@ use holdfast_tenancy::reseller_parting;
 use holdfast_tenancy::reseller_terms::{MailAccess, Terms};
 use holdfast_tenancy::{
     CustomerId, Event, Permission, Realm, ResellerId, Role, ServiceError, ServiceResult, Transaction,
-    Version, Versioned, View,
+    Version, Versioned, View, outbox,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -43,6 +46,12 @@ pub struct CustomersReseller {
     pub people: Vec<String>,
     /// The customer's unconfirmed accounts, which the reseller may hold. They are removed when the customer leaves it.
     pub ending_accounts: Vec<String>,
+    /// The credentials, contacts and directories that the reseller has set up, or whose maker is not on record.
+    #[serde(default)]
+    pub leftovers: Vec<Leftover>,
+    /// In the answer to a change, those that have ended with the former reseller.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ended: Vec<Leftover>,
     /// The issuer for single sign-on, if the customer has not confirmed it. Only staff can then end the management,
     /// which turns single sign-on off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -58,7 +67,12 @@ pub struct TermsChange {
     pub id: Option<String>,
     /// What the reseller sees. Only the panel allows more.
     pub mail_access: Option<MailAccess>,
+    /// With a new `id`, the ids of the `leftovers` that stay, or `all`. The others end. Not for resellers.
+    pub keep: Option<Vec<String>>,
 }
+
+/// The entry of [`TermsChange::keep`] that stands for all leftovers.
+pub const KEEP_ALL: &str = "all";
 
 fn describe(view: &View<'_>, customer: &Customer) -> ServiceResult<Versioned<CustomersReseller>> {
     let version = view.version(&customer.reseller)?;
@@ -69,6 +83,7 @@ fn describe(view: &View<'_>, customer: &Customer) -> ServiceResult<Versioned<Cus
     let mut people = Vec::from_iter(people.map(|it| it.address));
     people.sort();
     let ending = reseller_parting::ending_accounts(view, &customer.id, &reseller.id)?;
+    let leftovers = leftovers::of(view, &customer.id, &reseller.id)?;
     let value = CustomersReseller {
         id: Some(reseller.id),
         name: Some(reseller.name),
@@ -76,6 +91,8 @@ fn describe(view: &View<'_>, customer: &Customer) -> ServiceResult<Versioned<Cus
         mail_access: Some(customer.resellers_access()),
         people,
         ending_accounts: ending.into_iter().map(|it| it.address).collect(),
+        leftovers,
+        ended: Vec::new(),
         unconfirmed_issuer: reseller_parting::ending_issuer(view, &customer.id)?,
     };
     Ok(Versioned { version, value })
@@ -167,6 +184,7 @@ impl Caller {
                 new.save(tx)?;
             }
             let mut texts = Vec::new();
+            let mut ended = Vec::new();
             if let Some((former, name)) =
                 old.reseller_id().filter(|it| new.reseller_id() != Some(it)).zip(before.name)
             {
@@ -176,6 +194,8 @@ impl Caller {
                 }
                 reseller_parting::leave(tx, &old.id, former)?;
                 texts.push(format!("Ended the management by the reseller \"{name}\""));
+                ended = self.end_leftovers(tx, &new, before.leftovers, change.keep.as_deref())?;
+                texts.extend(ended.iter().map(|it| format!("Removed {}", it.words())));
                 texts.extend(
                     before
                         .ending_accounts
@@ -187,7 +207,8 @@ impl Caller {
                 reseller_parting::hide_mail(tx, &new.id)?;
             }
             appoint_owner(tx, &Realm::Customer(new.id.clone()))?;
-            let after = describe(tx, &new)?;
+            let mut after = describe(tx, &new)?;
+            after.value.ended = ended;
             if let Some(name) = after.value.name.as_ref().filter(|_| new != old) {
                 texts.push(format!(
                     "Let the reseller \"{name}\" manage the customer, and see {}",
@@ -206,6 +227,45 @@ impl Caller {
             Box::pin(self.end_redirected_logins(&customer)).await?;
         }
         Ok(after)
+    }
+
+    /// True if the caller may keep what a reseller leaves behind.
+    pub fn may_keep_leftovers(&self) -> bool {
+        !self.may_be_reseller()
+    }
+
+    /// Ends the leftovers that do not stay, and returns them. The administrators hear if others have decided.
+    fn end_leftovers(
+        &self,
+        tx: &mut Transaction<'_>,
+        customer: &Customer,
+        mut all: Vec<Leftover>,
+        keep: Option<&[String]>,
+    ) -> ServiceResult<Vec<Leftover>> {
+        if keep.is_some() && !self.may_keep_leftovers() {
+            return Err(ServiceError::Forbidden("Only the customer, or our staff, decide what it keeps.".into()));
+        }
+        if let Some(id) = keep.into_iter().flatten().find(|id| *id != KEEP_ALL && all.iter().all(|it| it.id != **id)) {
+            return Err(ServiceError::invalid("keep", format!("\"{id:.80}\" is not among what the reseller leaves behind.")));
+        }
+        all.retain(|it| keep.map_or(it.ends, |ids| !ids.iter().any(|id| id == KEEP_ALL || *id == it.id)));
+        // What the reseller sets up at this very moment must not slip through.
+        tx.guard(&SendingCredential::prefix(&customer.id));
+        tx.guard(&Directory::prefix(&customer.id));
+        all.iter().try_for_each(|it| it.end(tx, &customer.id))?;
+        if !all.is_empty() && !self.speaks_for_customer() {
+            let lines = String::from_iter(all.iter().map(|it| format!("  {}\n", it.words())));
+            let text = format!(
+                "Your former reseller no longer manages {}. We have removed what it had set up:\n\n{lines}\n\
+                 If your own server sent mail with one of these credentials, give it a new one now. Until then we \
+                 refuse its outgoing mail.\n\n{}/customers/{}\n",
+                customer.name,
+                self.service.settings().site.url,
+                customer.id,
+            );
+            outbox::tell_administrators(tx, customer, "", "Your former reseller's setup was removed", &text)?;
+        }
+        Ok(all)
     }
 
     /// Logs out the mailbox users of each domain whose login links may have gone to a server of the reseller.

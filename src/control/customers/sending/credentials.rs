@@ -12,6 +12,7 @@ use holdfast_base::config::parse_networks;
 use holdfast_tenancy::allowance::{Allowance, Renewal};
 use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::maker::Maker;
 use holdfast_tenancy::paging::LIMIT_MAX;
 use holdfast_tenancy::sending::credential::{Bucket, CREDENTIALS_MAX, CredentialKind, SendingCredential};
 use holdfast_tenancy::{
@@ -65,6 +66,8 @@ pub struct CredentialInfo {
     pub tenant: Option<String>,
     /// True if it may forward other people's mail, which we do not sign.
     pub forwarding: bool,
+    /// The person or key that has created it; null if that is not on record.
+    pub made_by: Option<String>,
     /// The time of creation.
     pub created_at: Timestamp,
     /// The end, if it has one.
@@ -190,6 +193,7 @@ impl Caller {
                 forwarding: new.forwarding,
                 awaits_approval: kind == CredentialKind::Network,
                 is_by_unmarked_staff: self.principal.actor.is_unmarked_provider(),
+                maker: Some(Maker::of(tx, &self.principal, &owner)?),
                 expires_at: new.expires_at,
                 created_at: tx.now(),
             };
@@ -197,10 +201,43 @@ impl Caller {
             if credential.awaits_approval {
                 self.ask_for_approval(tx, &owner, &credential)?;
             }
+            if self.principal.actor.is_provider() || credential.maker.as_ref().is_some_and(|it| it.reseller.is_some()) {
+                self.tell_of_credential(tx, &owner, &credential)?;
+            }
             let event = event(&credential, "Created");
             Ok((CreatedCredential { credential: self.describe(tx, credential), password }, event))
         })
         .await
+    }
+
+    /// Tells a customer's administrators that somebody outside it can now send in its name.
+    fn tell_of_credential(
+        &self,
+        tx: &mut Transaction<'_>,
+        customer: &Customer,
+        credential: &SendingCredential,
+    ) -> ServiceResult<()> {
+        let text = format!(
+            "{} has created the credential \"{}\". Whoever has it can send mail as {}, signed with your key.\n\n\
+             If you did not expect that, revoke it:\n{}\n",
+            self.principal.actor.name,
+            credential.name,
+            customer.name,
+            self.page_of(tx, credential)?,
+        );
+        let administrators = outbox::administrators(tx, customer, "")?;
+        let realm = Realm::Customer(customer.id.clone());
+        outbox::tell(tx, &realm, &administrators, "A credential for your outgoing mail was created", &text)
+    }
+
+    /// Returns the URL of a credential's page. One for all domains has its page below any of them.
+    fn page_of(&self, view: &View<'_>, credential: &SendingCredential) -> ServiceResult<String> {
+        let mut domains = view.all(&Domain::prefix(&credential.customer))?;
+        domains.retain(|it| credential.covers(&it.name));
+        let domain = domains.iter().min_by_key(|it| it.proven_at.is_none());
+        let below = domain.map(|it| format!("/{}/sending/credentials/{}", it.name, credential.id));
+        let url = &self.service.settings().site.url;
+        Ok(format!("{url}/customers/{}/domains{}", credential.customer, below.unwrap_or_default()))
     }
 
     /// Tells our staff of a network that awaits approval. The list of customers shows it in any case.
@@ -213,20 +250,12 @@ impl Caller {
         if APPROVALS.spend(tx, customer.id.as_str()).is_err() {
             return Ok(());
         }
-        // A credential for all domains has its page below any of them.
-        let mut domains = tx.all(&Domain::prefix(&customer.id))?;
-        domains.retain(|it| credential.domains.is_empty() || credential.domains.contains(&it.name));
-        let Some(domain) = domains.iter().min_by_key(|it| it.proven_at.is_none()) else { return Ok(()) };
         let text = format!(
             "{} wants to send mail from {} without a login.\n\
-             A superuser approves that once it is certain that nobody else uses these addresses.\n\n\
-             {}/customers/{}/domains/{}/sending/credentials/{}\n",
+             A superuser approves that once it is certain that nobody else uses these addresses.\n\n{}\n",
             customer.name,
             credential.networks.join(", "),
-            self.service.settings().site.url,
-            customer.id,
-            domain.name,
-            credential.id,
+            self.page_of(tx, credential)?,
         );
         outbox::tell(tx, &Realm::Staff, &outbox::staff(tx, customer)?, "A network awaits approval", &text)
     }
@@ -329,6 +358,7 @@ impl Caller {
             networks,
             tenant,
             forwarding,
+            maker,
             created_at,
             expires_at,
             ..
@@ -343,6 +373,7 @@ impl Caller {
             networks,
             tenant,
             forwarding,
+            made_by: maker.map(|it| it.name),
             created_at,
             expires_at,
         }

@@ -3,8 +3,6 @@
 use holdfast_core::queue::outgoing::Limit;
 use holdfast_core::text::thousands;
 use holdfast_tenancy::activity::{ActivityKind, HIDDEN_SENDER, Topic};
-use holdfast_tenancy::customer::Customer;
-use holdfast_tenancy::reseller_terms::MailAccess;
 use holdfast_tenancy::sending::settings::SendingLimits;
 use holdfast_tenancy::sending::suspension::{Removal, Suspension};
 use holdfast_tenancy::{
@@ -236,12 +234,10 @@ impl Caller {
             .map(|it| info(it, view.now(), sees_senders)))
     }
 
-    /// False for a reseller to which the customer shows no mail, for the accounts that it may hold, and for those that see no mail.
+    /// True if the caller may learn the addresses of senders.
     pub(super) fn sees_senders(&self, view: &View<'_>, customer: &CustomerId) -> ServiceResult<bool> {
-        let terms = Customer::load(view, customer)?.and_then(|it| it.reseller);
-        let is_withheld = self.principal.withheld == Some(Detail::Envelope);
-        let is_shown = terms.is_none_or(|it| it.mail_access > MailAccess::None);
-        Ok(!self.may_be_reseller() || is_shown && !is_withheld)
+        let customer = self.principal.visible_customer(view, customer.as_str())?;
+        Ok(self.principal.why_hidden(view, &customer, Detail::Envelope).is_none())
     }
 
     /// The limits of a credential and of the customer cover the mail of several domains.

@@ -1,8 +1,9 @@
 //! The page on which a customer chooses its reseller, and what that sees.
 
 use holdfast_control::customers::resellers::terms::{CustomersReseller, TermsChange};
+use holdfast_tenancy::leftovers::Leftover;
 use holdfast_tenancy::reseller_terms::MailAccess;
-use holdfast_tenancy::{Permission, Versioned};
+use holdfast_tenancy::{Permission, Versioned, sentence};
 use serde_json::json;
 
 use crate::pages::domains::may;
@@ -77,7 +78,7 @@ async fn set_access(cx: Context) -> PageResult {
     cx.caller()?.require(cx.param("customer"), Permission::SettingsChange)?;
     match posted(&cx, "mail_access") {
         Ok(mail_access) => {
-            apply(cx, TermsChange { id: None, mail_access }, "The reseller's access is saved.").await
+            apply(cx, TermsChange { mail_access, ..TermsChange::default() }, "The reseller's access is saved.").await
         }
         Err(failure) => {
             cx.reject(failure)?;
@@ -112,7 +113,8 @@ async fn change_reseller(cx: Context) -> PageResult {
         }
     };
     if cx.checked("confirmed") {
-        let change = TermsChange { id: Some(id.unwrap_or_default().into()), mail_access: None };
+        let keep = caller.may_keep_leftovers().then(|| cx.fields("keep"));
+        let change = TermsChange { id: Some(id.unwrap_or_default().into()), mail_access: None, keep };
         return apply(cx.clone(), change, "The reseller is changed.").await;
     }
     let Versioned { value: terms, version } = caller.terms(customer).await?;
@@ -120,17 +122,20 @@ async fn change_reseller(cx: Context) -> PageResult {
         cx.reject(error)?;
         return show(cx).await;
     }
+    let staying = terms.leftovers.iter().filter(|it| !it.ends).map(|it| &it.id);
+    let form = cx.form(cx.path()).version(&version).with_all("keep", staying);
     let fields = html! {
         @for field in ["to", "reseller"] { (ui::hidden(field, cx.field(field))) }
         (ui::hidden("confirmed", "1"))
         (consequences(&terms, name.as_deref()))
+        (leftovers(&form, &terms.leftovers, caller.may_keep_leftovers()))
     };
     let (title, label) = name.map_or(("Continue without a reseller?".into(), "End its access"), |it| {
         (format!("Move to {it}?"), "Move")
     });
     Screen::new(
         title,
-        cx.form(cx.path()).version(&version).confirm(fields, label, &path(&cx, "settings/reseller")),
+        form.confirm(fields, label, &path(&cx, "settings/reseller")),
     )
     .ok()
 }
@@ -139,7 +144,7 @@ fn consequences(terms: &CustomersReseller, new: Option<&str>) -> Markup {
     html! {
         @if let Some(name) = new { p { strong { (name) } " can then change your settings, see senders and subjects, and release quarantined mail. Its defaults and its lists of senders apply." } }
         @if let Some(name) = &terms.name {
-            p { strong { (name) } " loses all access at once, and its lists of senders no longer count. Your mail flows on, and your settings stay." }
+            p { strong { (name) } " loses its access at once, and its lists of senders no longer count. Your incoming mail flows on, and your settings stay." }
             @if !terms.ending_accounts.is_empty() {
                 (ui::callout(Tone::Warn, html! {
                     p { "These accounts are removed, because the reseller may hold them. To keep one, first confirm it under People. If its invitation is still open, invite that person again afterward." }
@@ -151,7 +156,29 @@ fn consequences(terms: &CustomersReseller, new: Option<&str>) -> Markup {
                     p { "Single sign-on is turned off, because the customer has not confirmed " (issuer) ". People without a password will need a reset." }
                 }))
             }
-            p { "Afterward, review what it has set up: destination servers, contacts for notifications, directories, and credentials for outgoing mail." }
+            p { "Afterward, check that each domain's destination server is your own." }
+        }
+    }
+}
+
+/// Lists what the reseller has set up, with a box for each that the caller may keep.
+fn leftovers(form: &Form, all: &[Leftover], may_keep: bool) -> Markup {
+    let label = |it: &Leftover| match &it.made_by {
+        Some(name) => format!("{}, set up by {name}", it.words()),
+        None => format!("{}, whose maker is not on record", it.words()),
+    };
+    let ending = Vec::from_iter(all.iter().filter(|it| it.ends));
+    let choices = Vec::from_iter(all.iter().map(|it| (&it.id, format!("Keep {}", label(it)))));
+    let hint = "Whatever you do not check is removed. The reseller may know the password of a credential that you keep, and \
+                can then send as you. If your own server uses one, give it a new credential first, or we refuse its mail.";
+    html! {
+        @if may_keep && !all.is_empty() {
+            (form.checkboxes("keep", "What the reseller has set up", &choices).hint(hint).optional())
+        } @else if !ending.is_empty() {
+            (ui::callout(Tone::Warn, html! {
+                p { "These are removed too. If the customer's server sends with such a credential, its administrator should create a new one first." }
+                ul { @for it in ending { li { (sentence(&label(it))) } } }
+            }))
         }
     }
 }
