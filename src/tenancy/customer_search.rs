@@ -2,7 +2,7 @@
 //!
 //! | search | finds the customer |
 //! | --- | --- |
-//! | any text | whose name or domain contains it |
+//! | any words, or `@domain` | whose name and domains contain them |
 //! | a whole address | who has a person with it, or has claimed its domain |
 //! | an id, also in a link | who has it, or whose person or API key has it |
 //!
@@ -23,6 +23,7 @@ use super::input;
 use super::kind::Kind;
 use super::paging::{Page, PageRequest, SCAN_MAX};
 use super::person::Person;
+use super::search::normal;
 use super::unicode::readable;
 use super::view::View;
 
@@ -32,7 +33,7 @@ const SOURCES: [Kind; 4] = [Kind::Customer, Kind::Domain, Kind::Person, Kind::Ap
 /// The words that lead to one customer. Each text has a line for each word.
 struct Words {
     id: CustomerId,
-    /// Its name and domains, in lower case.
+    /// Its name and domains, in normal form.
     names: String,
     /// The same as people read them, if that differs.
     readable: Option<String>,
@@ -50,8 +51,8 @@ impl Words {
         let mut whole = Vec::from_iter(addresses.map(|person| person.address));
         whole.extend(domains.iter().map(|name| format!("@{name}")));
         whole.extend(people.into_iter().chain(view.names(&ApiKey::prefix(&realm))).chain([id.to_string()]));
-        let names = Vec::from_iter([customer.name.to_lowercase()].into_iter().chain(domains));
-        let readable = Vec::from_iter(names.iter().map(|it| readable(it))).join("\n");
+        let names = Vec::from_iter([normal(&customer.name)].into_iter().chain(domains));
+        let readable = Vec::from_iter(names.iter().map(|it| normal(&readable(it)))).join("\n");
         let names = names.join("\n");
         Words { id, readable: (readable != names).then_some(readable), names, whole: whole.join("\n") }
     }
@@ -98,15 +99,16 @@ impl CustomerSearch {
 
     /// Returns a page of the customers that `request` means, by name.
     pub fn find(&self, request: &PageRequest, with_restricted: bool) -> ServiceResult<Page<CustomerId>> {
-        let (typed, meant) = request.spellings();
+        let [words, meant] = request.spellings();
+        let typed = request.search();
         let limit = request.limit()?;
         let address = input::address("q", &typed).ok();
         let domain = address.as_ref().and_then(|it| Some(it[it.find('@')?..].to_owned()));
         let id = typed.split(|c: char| !c.is_ascii_alphanumeric()).find_map(CustomerId::parse);
         let whole = Vec::from_iter(address.into_iter().chain(domain).chain(id.map(|it| it.to_string())));
         let is_meant = |it: &Words| {
-            it.names.contains(&typed)
-                || it.readable.as_ref().unwrap_or(&it.names).contains(&meant)
+            words.are_in_normal(&it.names)
+                || meant.are_in_normal(it.readable.as_ref().unwrap_or(&it.names))
                 || whole.iter().any(|word| it.whole.contains(word) && it.whole.lines().any(|own| own == word))
         };
         let after = (request.position()?.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);

@@ -16,7 +16,7 @@
 //! | `reseller` | resellers, and their terms with each customer |
 //! | `maker`, `leftovers` | who has set something up; what a reseller leaves behind |
 //! | `routing_right` | who may change where mail goes |
-//! | `customer_search` | the customers that a search means |
+//! | `search`, `customer_search` | the words of a search; the customers that they mean |
 //! | `ownership`, `dns_checks` | who gets a domain; its TXT and MX records |
 //! | `confirming_domain` | the domain whose TXT record confirms accounts |
 //! | `mailboxes` | the plan for a change to a mailbox list |
@@ -120,6 +120,7 @@ pub mod route;
 pub mod route_advice;
 pub mod route_host;
 pub mod routing_right;
+pub mod search;
 pub mod secret;
 pub mod sending;
 pub mod sent_forms;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{ServiceError, ServiceResult};
 use super::pasted;
+use super::search::Words;
 use super::unicode::readable;
 
 /// Items on a page unless the request says otherwise.
@@ -23,7 +24,7 @@ pub struct PageRequest {
     /// Most items to return; 100 by default.
     #[schemars(range(min = 1, max = 500))]
     pub limit: Option<usize>,
-    /// Text to search for, in any case.
+    /// Words to search for, in any order and case.
     pub q: Option<String>,
 }
 
@@ -55,25 +56,21 @@ impl PageRequest {
         pasted::address(&self.search()).into_owned()
     }
 
-    /// True if `text` contains the search text, or the address or domain in it, in either spelling.
+    /// True if `text` has the words of the search, or the address or domain in it, in either spelling.
     pub fn matches(&self, text: &str) -> bool {
         self.q.is_none() || self.matcher()(text)
     }
 
-    /// Returns the search text, and the address or domain in it as people read that.
-    pub(super) fn spellings(&self) -> (String, String) {
+    /// Returns the words of the search, and the address or domain in it as people read that.
+    pub(super) fn spellings(&self) -> [Words; 2] {
         let typed = self.search();
-        let meant = readable(&pasted::name(&typed)).into_owned();
-        (typed, meant)
+        [Words::of(&typed), Words::of(&readable(&pasted::name(&typed)))]
     }
 
     /// Returns [`PageRequest::matches`] for many texts.
     pub fn matcher(&self) -> impl Fn(&str) -> bool + use<> {
-        let (typed, meant) = self.spellings();
-        move |text: &str| {
-            let text = text.to_lowercase();
-            text.contains(&typed) || readable(&text).contains(&meant)
-        }
+        let [typed, meant] = self.spellings();
+        move |text: &str| typed.are_in(text) || meant.are_in(&readable(text))
     }
 
     /// True if the search text has `id` in it, as a pasted link does.

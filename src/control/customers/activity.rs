@@ -207,12 +207,12 @@ impl Caller {
             } else {
                 entry.without_envelopes()
             };
-            let texts =
-                [Some(&entry.actor.name), Some(&entry.text), entry.domain.as_ref(), entry.subject.as_ref()];
+            let text = || {
+                let [domain, subject] = [&entry.domain, &entry.subject].map(|it| it.as_deref().unwrap_or_default());
+                [&entry.actor.name, &entry.text, domain, subject, &in_page_words(&entry.text)].join("\n")
+            };
             let is_shown = (is_own || (!scope.only_own && in_domains))
-                && (query.q.is_none()
-                    || texts.into_iter().flatten().any(|text| matches(text))
-                    || matches(&in_page_words(&entry.text)));
+                && (query.q.is_none() || matches(&text()));
             is_shown.then_some(entry)
         })?;
         // Customers learn which member of staff acted, but not from where.

@@ -166,9 +166,9 @@ impl Caller {
         let domain_of_address = request.address_search().rsplit_once('@').map(|it| it.1.to_owned());
         for customer in self.customers_of(reseller)? {
             let domains = self.read(|view| Ok(view.names(&Domain::prefix(&customer.id))))?;
-            let is_meant = matches(&customer.name)
+            let is_meant = matches(&format!("{}\n{}", customer.name, domains.join("\n")))
                 || request.names_id(customer.id.as_str())
-                || domains.iter().any(|name| matches(name) || domain_of_address.as_ref() == Some(name));
+                || domain_of_address.as_ref().is_some_and(|name| domains.contains(name));
             let summary = is_meant.then(|| self.summary(&customer, request, faults)).transpose()?;
             if let Some(it) = summary.filter(|it| it.is_in(state)) {
                 let mildness = MailState::Rejecting as u8 - it.mail_state() as u8;

@@ -20,7 +20,7 @@ use holdfast_tenancy::filter::place;
 use holdfast_tenancy::paging::{SCAN_MAX, cursor};
 use holdfast_tenancy::{
     CustomerId, Event, PageRequest, Permission, ServiceError, ServiceResult, View, addresses, input, outbox,
-    pasted,
+   
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -124,13 +124,9 @@ fn requested(view: &View<'_>, owners: &[QuarantineOwner]) -> BTreeSet<ItemId> {
 
 impl QuarantineQuery {
     fn matches(&self, item: &QuarantineItem) -> bool {
-        let has = |wanted: &Option<String>, texts: &[&String]| {
-            let wanted = given(wanted).map(str::to_lowercase);
-            let spellings = wanted.iter().flat_map(|it| [it.into(), pasted::address(it)]);
-            wanted.is_none()
-                || spellings
-                    .filter(|it| !it.is_empty())
-                    .any(|it| texts.iter().any(|text| text.to_lowercase().contains(&*it)))
+        let has = |wanted: &Option<String>, texts: &[&str]| {
+            let request = PageRequest { q: given(wanted).map(String::from), ..PageRequest::default() };
+            request.q.is_none() || request.matches(&texts.join("\n"))
         };
         let QuarantineItem { from, from_name, sender, subject, to, id, .. } = item;
         has(&self.from, &[from, from_name, sender])
