@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::import::address::trim;
+use crate::import::verdict::Verdict;
 
 /// Most left-out texts that a warning names.
 const NAMED_MAX: usize = 5;
@@ -20,6 +21,8 @@ pub struct Pasted {
     left_out: Vec<String>,
     /// The places of the entries that stand beside words or cells, and so may only describe an address.
     doubtful: BTreeSet<usize>,
+    /// The lines with another verdict than the one that the list is pasted for.
+    contrary: Vec<String>,
 }
 
 /// Splits at `separators`, except within quotes or parentheses that are closed again.
@@ -92,6 +95,39 @@ fn names_a_group(line: &str) -> bool {
 }
 
 impl Pasted {
+    /// Reads senders that are to get the verdict `wanted`. Leaves out each line that has another.
+    ///
+    /// A heading with a verdict, such as `Allowed senders:`, counts for the lines below it.
+    pub fn for_verdict(text: &str, wanted: Verdict) -> Pasted {
+        let mut kept = String::new();
+        let mut contrary = Vec::new();
+        let mut heading = None;
+        for line in text.split(['\n', '\r']).map(trim).filter(|line| !line.is_empty()) {
+            let own = Verdict::of_line(line);
+            if !line.contains(['@', '.']) && !line.contains("::") {
+                heading = own;
+            } else if own.or(heading).is_some_and(|it| it != wanted) {
+                contrary.push(line.to_owned());
+                continue;
+            }
+            kept.extend([line, "\n"]);
+        }
+        let mut pasted = Pasted { contrary, ..Pasted::of(&kept) };
+        // A heading that is left alone is no entry.
+        if !pasted.contrary.is_empty() && !kept.contains(['@', '.']) && !kept.contains("::") {
+            pasted.entries.clear();
+        }
+        pasted.left_out.retain(|it| it.contains(' ') || Verdict::of_line(it) != Some(wanted));
+        pasted
+    }
+
+    /// Names the lines that have another verdict, if there are any.
+    pub fn contradiction(&self) -> Option<String> {
+        let named = named(Vec::from_iter(&self.contrary));
+        let remedy = "Paste them again, and press the other button.";
+        named.map(|it| format!("We left out these lines, because they say otherwise: {it}. {remedy}"))
+    }
+
     /// Reads `text`.
     pub fn of(text: &str) -> Pasted {
         let mut pasted = Pasted::default();
@@ -200,13 +236,16 @@ impl Pasted {
         if texts.len() > NAMED_MAX {
             texts.sort_by_key(|text| (!text.contains('@'), !text.contains('.')));
         }
-        let mut named = Vec::from_iter(texts.iter().take(NAMED_MAX).map(|text| format!("\"{text:.60}\"")));
-        named.extend(
-            (self.left_out.len() > NAMED_MAX)
-                .then(|| format!("and {} more", self.left_out.len() - NAMED_MAX)),
-        );
-        (!named.is_empty()).then(|| format!("We left out this text: {}.", named.join(", ")))
+        let left_out = named(texts).map(|it| format!("We left out this text: {it}."));
+        self.contradiction().into_iter().chain(left_out).reduce(|first, second| first + " " + &second)
     }
+}
+
+/// Quotes the first few of `texts`.
+fn named(texts: Vec<&String>) -> Option<String> {
+    let mut named = Vec::from_iter(texts.iter().take(NAMED_MAX).map(|text| format!("\"{text:.60}\"")));
+    named.extend((texts.len() > NAMED_MAX).then(|| format!("and {} more", texts.len() - NAMED_MAX)));
+    (!named.is_empty()).then(|| named.join(", "))
 }
 
 #[cfg(test)]
@@ -261,6 +300,22 @@ mod tests {
         ] {
             let pasted = Pasted::of(text);
             assert_eq!([pasted.entries.join("|"), pasted.left_out.join("|")], [entries, left_out], "{text}");
+        }
+    }
+
+    #[test]
+    fn no_sender_is_stored_against_the_verdict_of_its_line() {
+        for text in [
+            "pest.example REJECT\nlab.example OK\nother.example DUNNO",
+            "Sender,Action\r\npest.example,Block\r\nlab.example,Allow\r\n",
+            "Action\tSender\nAllow\tlab.example\nDeny\tpest.example",
+            "Allowed senders:\nlab.example\n\n# Blocked\npest.example",
+        ] {
+            for (verdict, own, other) in [(Verdict::Block, "pest", "lab"), (Verdict::Allow, "lab", "pest")] {
+                let pasted = Pasted::for_verdict(text, verdict);
+                assert_eq!(pasted.entries, [format!("{own}.example")], "{text}");
+                assert!(pasted.warning().unwrap().contains(other), "{text}");
+            }
         }
     }
 

@@ -14,6 +14,7 @@ use super::addressee::is_group_class;
 use super::cell::{entries, has_addresses, is_proxy_list, is_truncated, is_type_name, split};
 use super::reading::{Reading, Role};
 use super::table::{Table, heading_key, is_address_heading, is_name_heading};
+use super::verdict;
 
 /// Columns that a message names.
 const COLUMNS_SHOWN: usize = 8;
@@ -54,7 +55,13 @@ pub(super) fn read(
     let kinds = Vec::from_iter((0..table.width()).filter(|at| is_headed(table, *at, &KIND_HEADINGS)));
     // One line without a heading is a list of everybody.
     let has_entries = !table.is_one_line();
+    let headings = Vec::from_iter((0..table.width()).map(|at| heading_key(table.heading(at))));
     for row in &table.rows {
+        if headings.iter().zip(&row.cells).any(|(heading, cell)| verdict::refuses_row(heading, cell)) {
+            let cells = columns.range(..row.cells.len()).map(|at| row.cell(*at));
+            cells.filter(|it| !it.is_empty()).for_each(|cell| reading.refuse(row.line, cell));
+            continue;
+        }
         for column in columns.range(..row.cells.len()) {
             let cell = row.cell(*column);
             // An unquoted X.400 address spreads over several columns.

@@ -6,7 +6,8 @@
 //! the domain if the file has no `@`, or the user names their column. Addresses of other domains
 //! refuse the file, unless they are aliases or the user skips them. Only comments, `sip:` and X.500
 //! addresses, and Exchange's `Alias` beside a list of addresses are left out without a note. A user
-//! who names the columns gets notes only about the alias columns that were left out.
+//! who names the columns gets notes only about the alias columns that were left out. A line that
+//! refuses its address, such as `former@example.org REJECT`, is left out with a note.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ pub use super::options::{ImportOptions, ImportedList, Interface};
 use super::reading::{Reading, mentions};
 use super::table::{ROWS_MAX, Table};
 use super::workbook::{self, Budget, Sheet};
-use super::{attributes, columns, forwarders};
+use super::{attributes, columns, forwarders, verdict};
 
 /// Largest file.
 pub const FILE_BYTES_MAX: usize = 1 << 30;
@@ -55,6 +56,7 @@ fn read_text(text: &str, reading: &mut Reading<'_>) -> anyhow::Result<()> {
     if reading.options.interface != Interface::CommandLine {
         check_customer_bounds(text)?;
     }
+    let text = &without_refusals(text, reading);
     let is_open = reading.options.reports_cut && !text.ends_with('\n');
     let last_line = is_open.then(|| text.lines().count() as u64);
     if attributes::is_list(text) {
@@ -73,6 +75,21 @@ fn read_text(text: &str, reading: &mut Reading<'_>) -> anyhow::Result<()> {
     let lines = (1..).zip(text.lines()).filter(|(_, content)| !trim(content).starts_with('#'));
     lines.for_each(|(line, content)| reading.search(line, content));
     Ok(())
+}
+
+/// Empties the lines of a Postfix table that refuse their address, so that the others keep their numbers.
+fn without_refusals(text: &str, reading: &mut Reading<'_>) -> String {
+    let mut kept = String::with_capacity(text.len());
+    for (line, content) in (1..).zip(text.split_inclusive('\n')) {
+        if verdict::refuses_recipient(content.trim_end()) {
+            let key = content.trim_start().split([' ', '\t', ',', ';', '|']).next().unwrap_or_default();
+            reading.refuse(line, key.trim_matches('"'));
+            kept.push('\n');
+        } else {
+            kept.push_str(content);
+        }
+    }
+    kept
 }
 
 /// Reads each visible sheet that has addresses of the domain. Without any, reads the first with text.

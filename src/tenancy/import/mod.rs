@@ -10,6 +10,7 @@
 //! | `columns` | the choice of columns |
 //! | `attributes` | LDIF, Zimbra's lists and PowerShell's `Format-List` |
 //! | `forwarders` | cPanel's forwarders and `/etc/aliases` |
+//! | `verdict` | lines that allow or block their address |
 //! | `reading` | the names and notes so far; the search for addresses that were left out |
 //! | `mailbox_list` | from a file to mailboxes: the choice of format, and the bounds |
 //! | `options` | the choices of the user, and advice on them |
@@ -32,4 +33,5 @@ mod table;
 pub mod tags;
 #[cfg(test)]
 mod tests;
+pub mod verdict;
 pub mod workbook;

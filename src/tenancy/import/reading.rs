@@ -59,12 +59,14 @@ pub(super) struct Reading<'a> {
     completed: Tally,
     starred: Tally,
     missed: Tally,
+    /// The lines that refuse their address, and the names of the domain among them.
+    refused: (Tally, BTreeSet<String>),
 }
 
 impl<'a> Reading<'a> {
     pub(super) fn new(domain: &'a str, options: &'a ImportOptions) -> Reading<'a> {
-        let (list, place, explained, entry, foreign, completed, starred, missed) = Default::default();
-        Reading { domain, options, list, place, explained, entry, foreign, completed, starred, missed }
+        let (list, place, explained, entry, foreign, completed, starred, missed, refused) = Default::default();
+        Reading { domain, options, list, place, explained, entry, foreign, completed, starred, missed, refused }
     }
 
     pub(super) fn note(&mut self, text: String) {
@@ -74,6 +76,14 @@ impl<'a> Reading<'a> {
     /// Records names that a note accounts for.
     pub(super) fn explain(&mut self, names: impl Iterator<Item = String>) {
         self.explained.extend(names);
+    }
+
+    /// Leaves out a `cell` whose line refuses its mail.
+    pub(super) fn refuse(&mut self, line: u64, cell: &str) {
+        let names = Vec::from_iter(split(cell).into_iter().filter_map(|it| name_in(it, self.domain).ok()));
+        self.refused.0.add(|| format!("{} in {}line {line}", shown(cell), self.place));
+        self.explained.extend(names.clone());
+        self.refused.1.extend(names);
     }
 
     /// True if the name was read, or a note accounts for it.
@@ -197,7 +207,15 @@ impl<'a> Reading<'a> {
 
     /// Returns the list with its notes.
     pub(super) fn finish(self) -> anyhow::Result<ImportedList> {
-        let Reading { domain, options, mut list, foreign, completed, starred, missed, .. } = self;
+        let Reading { domain, options, mut list, foreign, completed, starred, missed, refused, .. } = self;
+        // The list could not refuse such an address. A refused catch-all only says what a list does anyway.
+        let is_admitted = |name: &&String| list.names.contains(*name) || list.names.contains("");
+        if let Some(name) = refused.1.iter().find(is_admitted) {
+            bail!(
+                "one line refuses {}, and another accepts it, by name or by a catch-all; remove one of them",
+                address(name, domain)
+            );
+        }
         if let Some(example) = missed.1.as_ref().filter(|_| list.names.is_empty()) {
             bail!("its addresses, such as {example}, are in no known format; put each on a line of its own");
         }
@@ -208,6 +226,7 @@ impl<'a> Reading<'a> {
         );
         let missed = missed.note(&format!("further addresses of {domain} that were not read"));
         let notes = [
+            refused.0.note("lines that refuse their address, and were left out"),
             foreign.note("addresses of other domains skipped"),
             completed.note(&format!("names without a domain that were read as addresses of {domain}")),
             starred.note("names in which `*` or `%` is an ordinary character, not a pattern"),

@@ -434,3 +434,24 @@ fn addresses_are_joined_only_where_the_file_says_whose_they_are() {
         assert_eq!(Vec::from_iter(words).join(", "), expected, "{file}");
     }
 }
+
+#[test]
+fn no_line_is_stored_against_its_verdict() {
+    let read = |file: &str| super::mailbox_list::read(file.as_bytes(), "d.example", &Default::default());
+    for file in [
+        "ann@d.example OK\nformer@d.example REJECT No longer works here, sorry\n@d.example REJECT\n",
+        "ann@d.example\tOK\r\nformer@d.example\t550 5.1.1 Has left\r\n",
+        "former@d.example discard\nann@d.example permit\nold@d.example DEFER_IF_PERMIT later",
+        "ann@d.example smtp:[mail]\nformer@d.example error:5.1.1 gone\n",
+        "former@d.example,REJECT\nann@d.example,OK\n",
+        "Name,Email,Action\nAnn Block,ann@d.example,Allow\nBo White,former@d.example,Block\n",
+    ] {
+        let list = read(file).unwrap();
+        assert_eq!(Vec::from_iter(list.names), ["ann"], "{file}");
+        assert!(list.notes[0].contains("left out") && list.notes[0].contains("former@"), "{:?}", list.notes);
+    }
+    let file = "ann@d.example,Block,550 Main Street\nbo@d.example,550 Main Street\nci@d.example, reject@d.example\n";
+    assert!(["ann", "bo", "ci"].iter().all(|it| read(file).unwrap().names.contains(*it)));
+    let error = read("former@d.example REJECT\n@d.example OK\n").unwrap_err().to_string();
+    assert!(error.contains("refuses former@d.example"), "{error}");
+}

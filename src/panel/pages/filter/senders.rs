@@ -3,6 +3,7 @@
 use holdfast_control::customers::filter::senders::{MAILBOX_ENTRIES_MAX, NewSenders, RefusedMessage};
 use holdfast_core::text::counted;
 use holdfast_tenancy::filter::senders::{LIST_MAX, SenderAction, SenderEntry};
+use holdfast_tenancy::import::verdict::Verdict;
 use holdfast_tenancy::pasted_list::Pasted;
 use holdfast_tenancy::{PageRequest, Permission, Role};
 
@@ -114,14 +115,27 @@ async fn show(cx: Context) -> PageResult {
         .ok()
 }
 
-async fn add(cx: Context) -> PageResult {
-    let (action, verb) = if cx.field("action") == "allow" {
-        (SenderAction::Allow, "Allowed")
+/// Reads the pressed button with its verb, and the senders whose lines do not contradict it.
+pub(in crate::pages) fn posted_senders(cx: &Context) -> (SenderAction, &'static str, Pasted) {
+    let (action, verb, verdict) = if cx.field("action") == "allow" {
+        (SenderAction::Allow, "Allowed", Verdict::Allow)
     } else {
-        (SenderAction::Block, "Blocked")
+        (SenderAction::Block, "Blocked", Verdict::Block)
     };
+    (action, verb, Pasted::for_verdict(cx.field("sender"), verdict))
+}
+
+/// Says so in place of `error` if every line has contradicted the button.
+pub(in crate::pages) fn failure(error: ServiceError, pasted: &Pasted) -> Failure {
+    match pasted.contradiction().filter(|_| pasted.entries.is_empty()) {
+        Some(why) if matches!(error, ServiceError::Invalid(_)) => Failure::invalid("sender", why),
+        _ => error.into(),
+    }
+}
+
+async fn add(cx: Context) -> PageResult {
+    let (action, verb, pasted) = posted_senders(&cx);
     let network = Some(cx.field("network")).filter(|typed| !typed.is_empty());
-    let pasted = Pasted::of(cx.field("sender"));
     // The log's button names one address. A stranger chose it, so it must not be read as a list.
     let are_exact = !cx.field("to").is_empty();
     let typed = &if are_exact {
@@ -156,7 +170,7 @@ async fn add(cx: Context) -> PageResult {
                 .notice_of(&format!("{verb} {}.", counted(added.len(), "sender")), &pasted)
                 .ok();
         }
-        Err(error) => cx.reject(error)?,
+        Err(error) => cx.reject(failure(error, &pasted))?,
     }
     show(cx).await
 }

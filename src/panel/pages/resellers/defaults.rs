@@ -4,11 +4,11 @@ use holdfast_control::customers::resellers::manage::ResellerChange;
 use holdfast_core::text::counted;
 use holdfast_tenancy::filter::defaults::FilterDefaults;
 use holdfast_tenancy::filter::senders::{SenderAction, SenderEntry};
-use holdfast_tenancy::pasted_list::Pasted;
 use holdfast_tenancy::{Permission, Versioned};
 use serde_json::json;
 
 use crate::pages::domains::choices_of;
+use crate::pages::filter::senders::{failure, posted_senders};
 use crate::pages::filter::fields::{HOURS, QUARANTINE_AT, REFUSE_AT, filled, posted, posted_hours};
 use crate::pages::filter::senders::action;
 use crate::prelude::*;
@@ -103,12 +103,7 @@ async fn senders(cx: Context) -> PageResult {
 }
 
 async fn add_senders(cx: Context) -> PageResult {
-    let (action, verb) = if cx.field("action") == "allow" {
-        (SenderAction::Allow, "Allowed")
-    } else {
-        (SenderAction::Block, "Blocked")
-    };
-    let pasted = Pasted::of(cx.field("sender"));
+    let (action, verb, pasted) = posted_senders(&cx);
     let typed = Vec::from_iter(pasted.entries.iter().map(String::as_str));
     match cx.caller()?.add_resellers_senders(cx.param("reseller"), &typed, action).await {
         Ok(added) => {
@@ -116,7 +111,7 @@ async fn add_senders(cx: Context) -> PageResult {
                 .notice_of(&format!("{verb} {}.", counted(added.len(), "sender")), &pasted)
                 .ok();
         }
-        Err(error) => cx.reject(error)?,
+        Err(error) => cx.reject(failure(error, &pasted))?,
     }
     senders(cx).await
 }
