@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::quarantine::QuarantineOwner;
-use holdfast_core::queue::tables::mailboxes::address;
+use holdfast_core::queue::tables::mailboxes::{MailboxList, address};
 use holdfast_core::smtp::address::Mailbox;
 use serde::{Deserialize, Serialize};
 
@@ -152,8 +152,8 @@ pub fn count_people(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<u
 
 /// Counts the further addresses in the list that a domain follows.
 pub fn count_further(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<usize> {
-    let links = Stored::read(view, &place::followed(view, owner)).links()?;
-    Ok(links.further_addresses().values().flatten().filter(|name| is_listed(view, owner, name)).count())
+    let Some(list) = view.queue().list_for(&owner.domain) else { return Ok(0) };
+    Ok(Stored::read(view, &place::followed(view, owner)).links()?.aliases_in(list).values().map(Vec::len).sum())
 }
 
 /// Sorts the names of `main` into those that are the same person's in a domain's own list, and the others.
@@ -340,6 +340,15 @@ impl Links {
             }
         }
         all
+    }
+
+    /// The same for those that `list` has.
+    pub fn aliases_in(&self, list: &MailboxList) -> BTreeMap<String, Vec<String>> {
+        let listed = |(main, further): (&String, Vec<&String>)| {
+            let further = Vec::from_iter(further.into_iter().filter(|it| list.has(it)).cloned());
+            (list.has(main) && !further.is_empty()).then(|| (main.clone(), further))
+        };
+        self.further_addresses().into_iter().filter_map(listed).collect()
     }
 
     /// Makes each address a mailbox by itself. Each address of a group stays one, without managers.

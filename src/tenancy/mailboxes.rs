@@ -4,7 +4,7 @@
 //! over a fifth of the list (except one mailbox by name), the catch-all or the last mailbox, if its
 //! file ends within an address, or if it begins a first list with single addresses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_core::queue::tables::mailboxes::{CHANGE_MAX, ListChange, MailboxList, address};
@@ -19,7 +19,7 @@ use super::record::Key;
 use super::timestamp::Timestamp;
 use super::view::View;
 use crate::import::address::{ListEntry, name_in, written};
-use crate::import::addressee::Addressee;
+use crate::import::addressee::{ALIASES_MAX, Addressee};
 use crate::import::difference::Difference;
 use crate::import::mailbox_list::{self, ImportOptions};
 
@@ -64,6 +64,8 @@ pub enum Source {
     Typed(String),
     /// One address or local part in each item.
     Items(Vec<String>),
+    /// The same, and the further addresses of some of them.
+    People(Vec<String>, BTreeMap<String, Vec<String>>),
 }
 
 /// A change as a customer asks for it.
@@ -265,6 +267,10 @@ impl Edit {
             Source::Typed(text) => {
                 mailbox_list::read_typed(text, domain).map_err(|error| invalid(format!("{error:#}")))?
             }
+            Source::People(items, aliases) => {
+                let plain = Edit::new(self.mode, self.field, Source::Items(items.clone()));
+                return with_aliases(plain.read(domain, is_listed)?, aliases, domain, is_listed);
+            }
             Source::Items(items) if items.len() > CUSTOMER_MAILBOXES_MAX => return Err(self.too_many()),
             Source::Items(items) => {
                 // A list from an older version may hold names with invisible characters, or `*`.
@@ -313,6 +319,41 @@ impl Edit {
             return None;
         })
     }
+}
+
+/// Adds `aliases` to the `given` addresses. Unlike a file, they are refused if they are ambiguous.
+fn with_aliases(
+    mut given: mailbox_list::ImportedList,
+    aliases: &BTreeMap<String, Vec<String>>,
+    domain: &str,
+    is_listed: &dyn Fn(&String) -> bool,
+) -> ServiceResult<mailbox_list::ImportedList> {
+    let invalid = |text: String| ServiceError::invalid("aliases", text);
+    let read = |typed: &String| match name_in(typed, domain) {
+        Ok(name) if name.is_empty() => Err(invalid("The catch-all belongs to nobody. Put it in `addresses`.".into())),
+        name => name.map_err(|error| invalid(sentence(&error.to_string()))),
+    };
+    let mut claimed = BTreeSet::new();
+    let mut further_names = Vec::new();
+    for (main, further) in aliases {
+        let name = read(main)?;
+        if !given.names.contains(&name) {
+            let listed = if is_listed(&name) { ", although the list has it" } else { "" };
+            return Err(invalid(format!("{} is not in `addresses`{listed}. Add it there.", address(&name, domain))));
+        }
+        if further.len() > ALIASES_MAX {
+            return Err(invalid(format!("A mailbox has at most {ALIASES_MAX} further addresses.")));
+        }
+        let names = [Ok(name)].into_iter().chain(further.iter().map(read)).collect::<ServiceResult<Vec<_>>>()?;
+        let Some(person) = Addressee::new(names.into_iter(), false) else { continue };
+        if let Some(twice) = person.names().find(|it| !claimed.insert((*it).clone())) {
+            return Err(invalid(format!("{} belongs to two mailboxes. Name it once.", address(twice, domain))));
+        }
+        further_names.extend(person.aliases.iter().cloned());
+        given.addressees.push(person);
+    }
+    given.names.extend(further_names);
+    Ok(given)
 }
 
 impl Planned {
@@ -425,6 +466,14 @@ pub fn names_in(entries: &[Vec<ListChange>]) -> [Vec<String>; 2] {
 /// Writes "1 mailbox" or "1,200 mailboxes".
 pub fn mailboxes(count: usize) -> String {
     if count == 1 { "1 mailbox".into() } else { format!("{} mailboxes", thousands(count as u64)) }
+}
+
+/// Counts the mailboxes of a list with `total` addresses, of which some are `further` ones.
+pub fn people(total: usize, further: usize) -> String {
+    match further {
+        0 => mailboxes(total),
+        _ => format!("{} with {} addresses", mailboxes(total - further), thousands(total as u64)),
+    }
 }
 
 /// Names the first few of `count` addresses.

@@ -3,19 +3,22 @@
 //! A large change takes several log entries, each conditional on the one before. An interruption
 //! leaves every wanted address that was accepted before still accepted, and marks the list.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList, address};
 use holdfast_tenancy::activity::{ActivityKind, Topic};
-use holdfast_tenancy::addresses::{self, Description};
+use holdfast_tenancy::addresses::{self, Description, Stored};
 use holdfast_tenancy::directory::feed::Feed;
 use holdfast_tenancy::domain::{Domain, Setup};
-use holdfast_tenancy::filter::place::quarantine_owner_of;
+use holdfast_tenancy::filter::place::{self, quarantine_owner_of};
 use holdfast_tenancy::import::export;
 use holdfast_tenancy::mailboxes::{
     Addressees, Edit, Force, LastChange, MailboxPlan, Mode, Planned, mailboxes, names_in,
 };
 use holdfast_tenancy::paging::cursor;
+use holdfast_tenancy::search::Words;
 use holdfast_tenancy::{
     DirectoryId, DomainAccess, PageRequest, Permission, ServiceError, ServiceResult, Version, Versioned,
     View, alias, routing_right, warnings,
@@ -37,10 +40,14 @@ const ATTEMPTS_MAX: usize = 32;
 pub struct MailboxPage {
     /// The addresses, in order. `@DOMAIN` is the catch-all.
     pub items: Vec<String>,
+    /// The further addresses of each mailbox on this page that has any.
+    pub aliases: BTreeMap<String, Vec<String>>,
     /// The `after` of the next page; null on the last page.
     pub next: Option<String>,
-    /// Number of mailboxes in the whole list.
+    /// Number of addresses in the whole list.
     pub total: usize,
+    /// Number of those that are further addresses of a mailbox.
+    pub alias_count: usize,
     /// True if the list is in force. Otherwise mail to any address is accepted.
     pub enforced: bool,
     /// True if the list has a catch-all.
@@ -54,6 +61,18 @@ pub struct MailboxPage {
     /// The addresses that the list has whatever that directory says.
     pub always_accepted: Vec<String>,
 }
+
+/// What the items of a page are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Rows {
+    /// All addresses.
+    Addresses,
+    /// The main address of each mailbox. A search finds it by any of its addresses.
+    Mailboxes,
+}
+
+/// The further addresses of each mailbox, by name.
+type Aliases = BTreeMap<String, Vec<String>>;
 
 /// A domain's list at one moment. Cloning a list copies no names.
 struct CurrentList {
@@ -73,6 +92,7 @@ impl Caller {
         customer: &str,
         domain: &str,
         request: &PageRequest,
+        rows: Rows,
     ) -> ServiceResult<Versioned<MailboxPage>> {
         self.look_at_domain(customer, domain, Permission::MailboxesView, "the mailboxes").await?;
         let CurrentList { access, list, version, last_change, feed, .. } =
@@ -83,6 +103,8 @@ impl Caller {
         let enforced = list.as_ref().is_some_and(|list| list.is_enforced);
         let mut page = MailboxPage {
             items: Vec::new(),
+            aliases: BTreeMap::new(),
+            alias_count: 0,
             always_accepted: feed
                 .iter()
                 .flat_map(|it| &it.always)
@@ -98,9 +120,13 @@ impl Caller {
             last_change: last_change.filter(|_| self.may(customer, Permission::ActivityView)),
         };
         if let Some(list) = list {
-            let is_search = !search.is_empty();
-            let find = move || find_page(&list, &access.domain.name, after.as_deref(), limit, &search);
-            (page.items, page.next) = if is_search { in_background(find).await? } else { find() };
+            let aliases = self.aliases(&access, &list).await?;
+            let is_work = !search.is_empty() || !aliases.is_empty();
+            let find = move || {
+                page.fill(&list, &aliases, &access.domain.name, (after.as_deref(), limit), (&search, rows));
+                page
+            };
+            page = if is_work { in_background(find).await? } else { find() };
         }
         Ok(Versioned { value: page, version })
     }
@@ -110,10 +136,23 @@ impl Caller {
         let CurrentList { access, list, .. } =
             self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesView))?;
         self.look(access.event("Exported the mailboxes")).await?;
+        let aliases = if let Some(list) = &list { self.aliases(&access, list).await? } else { Aliases::new() };
         in_background(move || {
-            export::csv(list.iter().flat_map(|list| list.sorted_names(None)), &access.domain.name)
+            let further = BTreeSet::from_iter(aliases.values().flatten().map(String::as_str));
+            let names = list.iter().flat_map(|list| list.sorted_names(None)).filter(|it| !further.contains(it));
+            export::csv(names, &aliases, &access.domain.name)
         })
         .await
+    }
+
+    async fn aliases(&self, access: &DomainAccess, list: &MailboxList) -> ServiceResult<Aliases> {
+        let owner = quarantine_owner_of(&access.domain);
+        let stored = self.read(|view| Ok(Stored::read(view, &place::followed(view, &owner))))?;
+        if stored == Stored::default() {
+            return Ok(Aliases::new());
+        }
+        let list = list.clone();
+        in_background(move || Ok(stored.links()?.aliases_in(&list))).await?
     }
 
     /// Returns what `edit` would do to the present version of the list. Nothing is kept of it.
@@ -262,13 +301,15 @@ impl Caller {
             let several = planned.addressees.iter().filter(|it| !it.aliases.is_empty()).count();
             planned.plan.addressees = Some(Addressees { with_aliases: several, groups });
             let addressees = planned.addressees.clone();
+            let linked = BTreeSet::from_iter(planned.addressees.iter().flat_map(|it| it.names()));
+            let links_new_name = added.iter().any(|name| linked.contains(name));
             let names = planned.names().clone();
             let description = Description::Source { addressees, names, is_whole };
             let (regrouping, stored) = self.service.plan_regrouping(&owner, description, [added, removed]).await?;
             let DomainAccess { customer, domain } = &current.access;
             // An export that comes back changes nobody's addresses.
-            if in_background(move || stored.links()).await??.by_name != regrouping.links.by_name
-                && !self.service.view(|view| routing_right::is_first_list(view, &self.principal, domain))
+            let is_same = !links_new_name && in_background(move || stored.links()).await??.by_name == regrouping.links.by_name;
+            if !is_same && !self.service.view(|view| routing_right::is_first_list(view, &self.principal, domain))
             {
                 self.read(|view| self.require_may_route(view, customer))?;
             }
@@ -374,25 +415,41 @@ fn list_version(view: &View<'_>, domain: &str, changed_by: LogIndex) -> ServiceR
     view.version(&("mailboxes", domain, changed_by.0))
 }
 
-/// Returns addresses and the next cursor. A position is `NAME@`, because a name may be empty.
-fn find_page(
-    list: &MailboxList,
-    domain: &str,
-    after: Option<&str>,
-    limit: usize,
-    search: &str,
-) -> (Vec<String>, Option<String>) {
-    let readable = idna::domain_to_unicode(domain).0;
-    let is_start_of_domain = |text: &str| domain.starts_with(text) || readable.starts_with(text);
-    let ending = search
-        .rsplit_once('@')
-        .filter(|(_, rest)| is_start_of_domain(rest))
-        .map(|(name, _)| name.trim_matches('"'));
-    let matches = |name: &&str| ending.map_or_else(|| name.contains(search), |ending| name.ends_with(ending));
-    let after = after.map(|position| position.strip_suffix('@').unwrap_or(position));
-    let names: Vec<&str> = list.sorted_names(after).filter(matches).take(limit + 1).collect();
-    let next = (names.len() > limit).then(|| cursor(&format!("{}@", names[limit - 1])));
-    (names.iter().take(limit).map(|name| address(name, domain)).collect(), next)
+impl MailboxPage {
+    /// Finds the items and the next cursor. A position is `NAME@`, because a name may be empty.
+    fn fill(
+        &mut self,
+        list: &MailboxList,
+        aliases: &Aliases,
+        domain: &str,
+        (after, limit): (Option<&str>, usize),
+        (search, rows): (&str, Rows),
+    ) {
+        let readable = idna::domain_to_unicode(domain).0;
+        let is_start_of_domain = |text: &str| domain.starts_with(text) || readable.starts_with(text);
+        let ending = search
+            .rsplit_once('@')
+            .filter(|(_, rest)| is_start_of_domain(rest))
+            .map(|(name, _)| name.trim_matches('"'));
+        let words = Words::of(search);
+        let matches = |name: &str| ending.map_or_else(|| words.are_in(name), |ending| name.ends_with(ending));
+        let further = BTreeSet::from_iter(aliases.values().flatten().map(String::as_str));
+        let is_row = |name: &&str| match rows {
+            Rows::Addresses => matches(name),
+            Rows::Mailboxes => {
+                !further.contains(name) && (matches(name) || aliases.get(*name).into_iter().flatten().any(|it| matches(it)))
+            }
+        };
+        let after = after.map(|position| position.strip_suffix('@').unwrap_or(position));
+        let names: Vec<&str> = list.sorted_names(after).filter(is_row).take(limit + 1).collect();
+        self.next = (names.len() > limit).then(|| cursor(&format!("{}@", names[limit - 1])));
+        self.alias_count = further.len();
+        for name in names.into_iter().take(limit) {
+            let written = |all: &Vec<String>| all.iter().map(|it| address(it, domain)).collect();
+            self.aliases.extend(aliases.get(name).map(|all| (address(name, domain), written(all))));
+            self.items.push(address(name, domain));
+        }
+    }
 }
 
 fn interrupted(error: ServiceError) -> ServiceError {

@@ -8,9 +8,10 @@ use holdfast_tenancy::dns_checks::StepState::{Blocked, Done, Open, Problem};
 use holdfast_tenancy::dns_checks::{DnsRecord, PublishedMx, StepCheck, judge_mx};
 use holdfast_tenancy::domain::Domain;
 use holdfast_tenancy::domain_status::MailState;
-use holdfast_tenancy::mailboxes::{LastChange, mailboxes};
+use holdfast_tenancy::mailboxes::{LastChange, people};
+use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::route::own_route;
-use holdfast_tenancy::{Permission, ServiceResult, Versioned, View, allow_rules};
+use holdfast_tenancy::{Permission, ServiceResult, Versioned, View, addresses, allow_rules};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -141,13 +142,15 @@ fn route_step(domain: &DomainInfo) -> StepCheck {
 fn mailboxes_step(view: &View<'_>, claim: &Domain) -> ServiceResult<StepCheck> {
     let is_unfinished = LastChange::load(view, claim)?.is_some_and(|last| !last.complete);
     let check = own_route(view, &claim.name).map(|it| it.recipient_check).unwrap_or_default();
+    let further = addresses::count_further(view, &quarantine_owner_of(claim))?;
+    let count = |total| people(total, further);
     Ok(match view.queue().list_for(&claim.name).filter(|_| check != RecipientCheck::Ask) {
         None if check != RecipientCheck::List => {
             StepCheck::new(Done, "We ask your server about each recipient.")
         }
         Some(list) if list.is_enforced && check == RecipientCheck::ListThenAsk => StepCheck::new(
             Done,
-            format!("The list has {}. We ask your server about other addresses.", mailboxes(list.len())),
+            format!("The list has {}. We ask your server about other addresses.", count(list.len())),
         ),
         None => StepCheck::new(
             Open,
@@ -163,7 +166,7 @@ fn mailboxes_step(view: &View<'_>, claim: &Domain) -> ServiceResult<StepCheck> {
         }
         Some(list) => StepCheck::new(
             Done,
-            format!("The list has {}. Mail to other addresses is refused.", mailboxes(list.len())),
+            format!("The list has {}. Mail to other addresses is refused.", count(list.len())),
         ),
     })
 }

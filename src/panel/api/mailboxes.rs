@@ -1,9 +1,10 @@
 //! API operations for mailboxes.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use holdfast_control::customers::holders::{HolderUpdate, MailboxHolder};
-use holdfast_control::customers::mailboxes::MailboxPage;
+use holdfast_control::customers::mailboxes::{MailboxPage, Rows};
 use holdfast_control::customers::recipient_check::ServerTest;
 use holdfast_tenancy::import::mailbox_list::{ImportOptions, Interface};
 use holdfast_tenancy::mailboxes::{CUSTOMER_MAILBOXES_MAX, Edit, Force, MailboxPlan, Mode, Source};
@@ -24,6 +25,10 @@ struct MailboxAddresses {
     #[serde(deserialize_with = "bounded")]
     #[schemars(length(min = 1))]
     addresses: Vec<String>,
+    /// The further addresses of some of them. They share that mailbox's quarantine, and need not be in `addresses`.
+    #[serde(default)]
+    #[schemars(example = BTreeMap::<String, Vec<String>>::new())]
+    aliases: BTreeMap<String, Vec<String>>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -76,7 +81,7 @@ pub(super) fn routes(routes: &mut Routes) {
         .describe("Mail to any address of the domain is accepted from then on.");
     routes
         .get(&format!("{all}.csv"), "Export mailboxes", export)
-        .describe("An address that a spreadsheet could take for a formula is in angle brackets.");
+        .describe("If any mailbox has further addresses, they are in a second column. An address that a spreadsheet could take for a formula is in angle brackets.");
     routes
         .put(one, "Add a mailbox", add_one)
         .describe("May be repeated. Starting a list in this way needs `force`.");
@@ -125,7 +130,7 @@ async fn same_holder(cx: Context, (): (), (): ()) -> Holder {
 }
 
 async fn list(cx: Context, request: PageRequest, (): ()) -> ApiResult<Tagged<MailboxPage>> {
-    let page = cx.caller()?.mailboxes(cx.param("customer"), cx.param("domain"), &request).await?;
+    let page = cx.caller()?.mailboxes(cx.param("customer"), cx.param("domain"), &request, Rows::Addresses).await?;
     Ok(Tagged(page.version, page.value))
 }
 
@@ -160,7 +165,7 @@ async fn remove_one(cx: Context, terms: Terms, (): ()) -> Outcome {
 async fn import(cx: &Context, mode: Mode, terms: ImportTerms, body: JsonOrCsv<MailboxAddresses>) -> Outcome {
     let options = ImportOptions::of_customer(Interface::Api, &terms.columns, terms.skip_other_domains);
     let edit = match body {
-        JsonOrCsv::Json(list) => Edit::new(mode, "addresses", Source::Items(list.addresses)),
+        JsonOrCsv::Json(list) => Edit::new(mode, "addresses", Source::People(list.addresses, list.aliases)),
         JsonOrCsv::Csv(bytes) => Edit::new(mode, "body", Source::File(bytes, options)),
     };
     run(cx, edit, Terms { dry_run: terms.dry_run, force: terms.force }).await

@@ -52,7 +52,7 @@ async fn list(cx: Context) -> PageResult {
             a.button.primary[word == chosen] href={ (cx.path()) "?state=" (word) (search) } aria-current=[(word == chosen).then_some("true")] { (label) }
         } }
         @if !page.items.is_empty() {
-            (ui::table("Customers", &["Name", "Domains", "#Mailboxes", "Since", "State"], page.items.iter().map(row).collect()))
+            (ui::table("Customers", &["Name", "Domains", "#Addresses", "Since", "State"], page.items.iter().map(row).collect()))
         } @else if page.next.is_some() {
             (ui::empty("Nothing found so far", html! { "The next page searches further customers." }))
         } @else if state.is_some() {

@@ -4,7 +4,6 @@ use holdfast_control::customers::domain_settings::{SettingsChange, offered};
 use holdfast_control::customers::domains::{DomainInfo, DomainUpdate};
 use holdfast_control::customers::warnings::{DomainChange, DomainEvent};
 use holdfast_core::queue::named_setting::text_of;
-use holdfast_tenancy::mailboxes::mailboxes;
 use holdfast_tenancy::unicode::readable;
 use holdfast_tenancy::{PageRequest, Permission, Versioned};
 
@@ -143,7 +142,7 @@ async fn list(cx: Context) -> PageResult {
         (ui::card("", html! {
             @if is_search || rows.len() > 10 { (cx.search("Search domains")) }
             @if !rows.is_empty() {
-                (ui::table("Domains", &["Domain", "State", "#Mailboxes"], rows))
+                (ui::table("Domains", &["Domain", "State", "#Addresses"], rows))
             } @else if is_search {
                 (ui::empty("No domain matches", html! { "Try a shorter part of the name." }))
             } @else {
@@ -321,7 +320,7 @@ async fn ask_to_remove(cx: Context) -> PageResult {
         @if domain.proven {
             p { "We will refuse all mail for this domain. Its verification and its destination server are deleted." }
             @if let Some(count) = domain.mailboxes {
-                p { "The list of " (mailboxes(count)) " is deleted too. "
+                p { "The recipient list, with " (ui::number(count as u64)) @if count == 1 { " address" } @else { " addresses" } ", is deleted too. "
                     a href=(below(&cx, "/mailboxes.csv")) { "Export it" } " if you want to keep it." }
             }
             p { "Point the MX records elsewhere a day before. The domain cannot be removed while mail waits "

@@ -2,12 +2,12 @@
 //!
 //! The form of a preview carries the addresses and the list's version, so any node can confirm it.
 
-use holdfast_control::customers::mailboxes::MailboxPage;
+use holdfast_control::customers::mailboxes::{MailboxPage, Rows};
 use holdfast_core::queue::settings::RecipientCheck;
 use holdfast_core::text::counted;
 use holdfast_tenancy::import::mailbox_list::{ImportOptions, Interface};
 use holdfast_tenancy::mailboxes::{
-    CUSTOMER_MAILBOXES_MAX, Edit, Force, MailboxPlan, Mode, Planned, Source, mailboxes,
+    CUSTOMER_MAILBOXES_MAX, Edit, Force, MailboxPlan, Mode, Planned, Source, mailboxes, people,
 };
 use holdfast_tenancy::{PageRequest, Permission, Versioned};
 
@@ -54,7 +54,7 @@ async fn load(cx: &Context, permission: Permission) -> Result<Option<Versioned<M
     }
     let request = cx.page_request();
     let request = PageRequest { limit: request.limit.or(Some(PAGE_SIZE)), ..request };
-    Ok(Some(caller.mailboxes(customer, name, &request).await?))
+    Ok(Some(caller.mailboxes(customer, name, &request, Rows::Mailboxes).await?))
 }
 
 fn needs_proof(cx: &Context) -> PageResult {
@@ -119,19 +119,20 @@ async fn list(cx: Context) -> PageResult {
         @if domain.has_relay { (ui::link_button(&below(&cx, "/recipient-check"), "Recipient check")) }
         @if page.total > 0 { (ui::link_button(&below(&cx, "/mailboxes.csv"), "Export CSV")) }
     };
+    let count = people(page.total, page.alias_count);
     let lead = match (page.enforced, page.catch_all) {
         (true, _) if check == RecipientCheck::Ask => {
             "We ask your server about each recipient, whatever this list says.".into()
         }
         (false, _) if check != RecipientCheck::List => "We ask your server about each recipient.".into(),
         (true, false) if check == RecipientCheck::ListThenAsk => {
-            format!("{}. We ask your server about any other address.", mailboxes(page.total))
+            format!("{count}. We ask your server about any other address.")
         }
         (false, _) => "Without a list we pass on mail to any address, and your server decides.".into(),
         (true, true) => {
-            format!("{}. The catch-all accepts mail to every other address too.", mailboxes(page.total))
+            format!("{count}. The catch-all accepts mail to every other address too.")
         }
-        (true, false) => format!("{}. Mail to any other address is refused.", mailboxes(page.total)),
+        (true, false) => format!("{count}. Mail to any other address is refused."),
     };
     Screen::new("Mailboxes", body).lead(lead).actions(buttons).ok()
 }
@@ -141,15 +142,19 @@ fn addresses(cx: &Context, page: &MailboxPage, may_change: bool) -> Markup {
     if items.is_empty() {
         return ui::empty("No mailbox found", html! { "The search looks at the part before the @." });
     }
+    let may_remove = |it: &String| may_change && (page.directory.is_none() || page.always_accepted.contains(it));
     let list = html! {
         ul.addresses { @for address in items { li {
             @if address.starts_with('@') {
                 span { (address) " " (ui::badge(Tone::Info, "Catch-all")) }
-            } @else {
+            } @else { div {
                 a href=(mailbox_page(cx.param("customer"), address, "holder")) { (address) }
-            }
-            @if may_change && (page.directory.is_none() || page.always_accepted.contains(address)) {
-                button type="submit" name="address" value=(address) aria-label={ "Remove " (address) } { "Remove" }
+                @if let Some(aliases) = page.aliases.get(address) { div.small.muted { "Also " bdi { (aliases.join(", ")) } } }
+            } }
+            @if may_remove(address) {
+                // An address has no line break, so one value can name all of a mailbox's.
+                @let all = [address].into_iter().chain(page.aliases.get(address).into_iter().flatten().filter(|it| may_remove(it)));
+                button type="submit" name="address" value=(Vec::from_iter(all.map(String::as_str)).join("\n")) aria-label={ "Remove " (address) } { "Remove" }
             }
         } } }
     };
@@ -213,7 +218,7 @@ async fn import_form(cx: Context) -> PageResult {
         @if !page.value.enforced { (first_list_warning()) }
         (ui::card("", form.post(html! {
             (form.file("file", "File").hint(file_hint).optional())
-            (form.textarea("text", "Or paste the list").hint("One address on each line, or rows from a spreadsheet.").rows(6).optional())
+            (form.textarea("text", "Or paste the list").hint("One address on each line, or rows from a spreadsheet. A column headed `Aliases` gives a person further addresses.").rows(6).optional())
             @if page.value.enforced {
                 (form.radios("mode", "What to do with these addresses", &MODES.map(|(_, value, label)| (value, label))))
             }
@@ -237,7 +242,8 @@ async fn preview_addition(cx: Context) -> PageResult {
 }
 
 async fn preview_removal(cx: Context) -> PageResult {
-    match preview(&cx, Edit::new(Mode::Remove, "address", Source::Items(cx.fields("address")))).await {
+    let addresses = cx.fields("address").iter().flat_map(|it| it.lines()).map(String::from).collect();
+    match preview(&cx, Edit::new(Mode::Remove, "address", Source::Items(addresses))).await {
         Ok(reply) => return reply.ok(),
         Err(error) => cx.reject(error)?,
     }
@@ -368,6 +374,7 @@ async fn confirm(cx: Context) -> PageResult {
 
 fn confirmation(plan: &MailboxPlan) -> String {
     match plan.before {
+        0 if plan.addressees.is_some() => format!("Added {} addresses. Start shows your next step.", ui::number(plan.after as u64)),
         0 => format!("Added {}. Start shows your next step.", mailboxes(plan.after)),
         _ => format!("{}.", plan.summary()),
     }
@@ -376,7 +383,7 @@ fn confirmation(plan: &MailboxPlan) -> String {
 async fn ask_to_delete(cx: Context) -> PageResult {
     let Some(page) = load(&cx, Permission::MailboxesChange).await? else { return needs_proof(&cx) };
     let consequences = html! {
-        p { "The list of " (mailboxes(page.value.total)) " will be deleted. We then accept mail for any address, and "
+        p { "The list of " (people(page.value.total, page.value.alias_count)) " will be deleted. We then accept mail for any address, and "
             "bounce what your server refuses. Mailbox users can no longer log in." }
         (ui::warnings(&cx.caller()?.list_warnings(cx.param("customer"), cx.param("domain"))?.warnings))
         (last_change(&page.value))

@@ -150,7 +150,7 @@ fn an_export_holds_no_formula_and_loads_again_unchanged() {
     let signs = || "=+-@\"'\\,;| <>{}#.:`aü＝“".chars();
     let pairs = signs().flat_map(|a| signs().flat_map(move |b| [format!("{a}{b}x"), format!("{a}x{b}")]));
     for name in pairs.chain(["", "*", "smtp:a", "mailto:a?b", "sep=a", "a@d.example b"].map(String::from)) {
-        let file = export::csv([name.as_str()].into_iter(), "d.example");
+        let file = export::csv([name.as_str()].into_iter(), &Default::default(), "d.example");
         let line = file.lines().nth(1).unwrap();
         assert!(
             line.starts_with("\"\"\"") || line.starts_with(|c: char| c == '<' || c.is_alphanumeric()),
@@ -454,4 +454,16 @@ fn no_line_is_stored_against_its_verdict() {
     assert!(["ann", "bo", "ci"].iter().all(|it| read(file).unwrap().names.contains(*it)));
     let error = read("former@d.example REJECT\n@d.example OK\n").unwrap_err().to_string();
     assert!(error.contains("refuses former@d.example"), "{error}");
+}
+
+#[test]
+fn an_export_keeps_aliases_with_their_person() {
+    for further in [&["a.lee"][..], &["+x", "a.lee", "a b", "o'lee", "ü"], &["a;b", "z"]] {
+        let aliases = [("ann".to_owned(), Vec::from_iter(further.iter().map(ToString::to_string)))].into();
+        let file = export::csv(["", "ann", "bo"].into_iter(), &aliases, "d.example");
+        let list = super::mailbox_list::read(file.as_bytes(), "d.example", &Default::default()).unwrap();
+        let [ann] = &list.addressees[..] else { panic!("{file}") };
+        assert!(ann.name == "ann" && further.iter().all(|it| ann.aliases.contains(*it)), "{file}");
+        assert_eq!((list.names.len(), list.notes), (3 + further.len(), vec![]), "{file}");
+    }
 }
