@@ -21,7 +21,7 @@ with {"mouse": Mouse, "keyboard": Keyboard}[FACTS["device"]]() as person:
     person.see("4 messages are safe with us until", axe=True)
     assert "node" not in person.text().lower()
 
-    person.activate(person.find_element("css selector", "[aria-label='Switch customer']"), "")
+    person.activate(person.reveal(person.find_element("css selector", "[aria-label='Switch customer']")), "")
     person.execute_cdp_cmd("Input.insertText", {"text": "acme"})
     person.press("Go")
     person.press("Quarantine")

@@ -10,6 +10,7 @@ import tempfile
 import time
 
 from selenium.webdriver import ActionChains, Keys
+from selenium.webdriver.remote.webelement import WebElement
 
 from chromium import NARROW, Chromium
 from harness import FACTS, PanelBrowser, ask
@@ -40,12 +41,19 @@ class Mouse(PanelBrowser):
         element.click()
 
     def press(self, text):
-        """Uses the link or button with this text. On a phone it may be in the menu."""
-        element = self.find_element("xpath", f'(//a|//button)[normalize-space()="{text}"]')
-        if not element.is_displayed():
-            self.activate(self.find_element("css selector", "[popovertarget]"), Keys.ENTER)
+        """Uses the link or button with this text. On a phone it may be in a menu."""
+        found = self.find_elements("xpath", f'(//a|//button)[normalize-space()="{text}"]')
+        assert found, f"nothing is labeled {text!r}"
+        element = self.reveal(next((it for it in found if it.is_displayed()), found[0]))
         with self.loading():
             self.activate(element, Keys.ENTER)
+
+    def reveal(self, element: WebElement) -> WebElement:
+        """Opens the menu that hides `element`, if one does."""
+        if not element.is_displayed():
+            menu = self.execute_script("return arguments[0].closest('[popover]').id", element)
+            self.activate(self.find_element("css selector", f"[popovertarget={menu}]"), Keys.ENTER)
+        return element
 
     def control(self, label):
         label = self.find_element("xpath", f'//label[starts-with(normalize-space(), "{label}")]')

@@ -65,6 +65,16 @@ impl Context {
         self.0.caller.as_ref().map_or_else(|| self.service().settings().site.clone(), Caller::site)
     }
 
+    /// True if the reader has an account. Mailbox users, also behind a link, are spared all technical detail.
+    pub fn is_for_administrator(&self) -> bool {
+        self.caller().is_ok_and(|it| it.principal().mailbox.is_none())
+    }
+
+    /// Renders a server's reply: word for word, or for a mailbox user without its codes.
+    pub fn smtp_reply(&self, text: &str) -> Markup {
+        html! { @if self.is_for_administrator() { code { (text) } } @else { bdi { (ui::without_codes(text)) } } }
+    }
+
     /// Returns the client's address, also behind a load balancer.
     pub fn client(&self) -> IpAddr {
         self.0.client

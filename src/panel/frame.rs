@@ -141,7 +141,7 @@ fn document(cx: &Context, navigation: &Navigation, screen: &Screen, title_prefix
                     } }
                     (support(&site.support))
                     a href="/help" { "Help" }
-                    a href="/api" { "API reference" }
+                    @if cx.is_for_administrator() { a href="/api" { "API reference" } }
                 } }
                 @if has_values(screen) { (assets::script()) }
             }
@@ -181,19 +181,23 @@ fn header(cx: &Context, navigation: &Navigation, name: &str, logo: Option<String
             } }
             @if !crumbs.is_empty() || !tabs.is_empty() {
                 div.place { div.within {
-                    @if *can_switch {
-                        form.search.switcher method="get" action="/customers" role="search" aria-label="Customers" {
-                            input type="search" name="q" aria-label="Switch customer" placeholder="Switch customer";
-                            button type="submit" name="open" value="1" { "Go" }
-                        }
-                    }
                     @if !crumbs.is_empty() {
                         nav.crumbs aria-label="Breadcrumb" { ol { @for (at, link) in crumbs.iter().enumerate() { li {
                             a href=(link.href) { (link.label) }
                             @if at == 0 && *is_restricted { " " (ui::badge(Tone::Warn, "Restricted")) }
                         } } } }
                     }
-                    @if !tabs.is_empty() { nav.tabs aria-label="Section" { (list(tabs)) } }
+                    @if !tabs.is_empty() {
+                        // On a phone one button stands for the tabs, their pages and the switch of customers.
+                        @let current = pages.iter().chain(tabs).find(|it| it.is_current);
+                        button.section-button type="button" popovertarget="section" {
+                            span.visually-hidden { "Pages: " } (current.map_or("All", |it| &it.label))
+                        }
+                        div #section popover {
+                            @if *can_switch { (switcher()) }
+                            nav.tabs aria-label="Section" { (tree(tabs)) }
+                        }
+                    }
                 } }
             }
             @if !pages.is_empty() { nav.pages.within aria-label="Pages of this section" { (list(pages)) } }
@@ -201,12 +205,26 @@ fn header(cx: &Context, navigation: &Navigation, name: &str, logo: Option<String
     }
 }
 
-fn list(links: &[Link]) -> Markup {
+fn switcher() -> Markup {
     html! {
-        ul { @for link in links {
-            li { a href=(link.href) aria-current=[link.is_current.then_some("true")] { (link.label) } }
-        } }
+        form.search.switcher method="get" action="/customers" role="search" aria-label="Customers" {
+            input type="search" name="q" aria-label="Switch customer" placeholder="Switch customer";
+            button type="submit" name="open" value="1" { "Go" }
+        }
     }
+}
+
+fn anchor(link: &Link) -> Markup {
+    html! { a href=(link.href) aria-current=[link.is_current.then_some("true")] { (link.label) } }
+}
+
+fn list(links: &[Link]) -> Markup {
+    html! { ul { @for link in links { li { (anchor(link)) } } } }
+}
+
+/// Renders groups with their pages, which only a phone shows here.
+fn tree(groups: &[Link]) -> Markup {
+    html! { ul { @for group in groups { li { (anchor(group)) @if !group.pages.is_empty() { (list(&group.pages)) } } } } }
 }
 
 fn heading(cx: &Context, screen: &Screen) -> Markup {

@@ -21,8 +21,8 @@ type Group = (&'static str, &'static [Entry]);
 /// The one page that is the same for all customers.
 const ADDRESSES: &str = "/addresses";
 const SERVICE: [Group; 4] = [
-    ("Cluster", &[("Cluster", "/cluster", ClusterView), ("Our addresses", ADDRESSES, ClusterView)]),
-    ("Customers", &[("Customers", "/customers", CustomersView), ("Usage", "/usage", CustomersView)]),
+    ("Cluster", &[("Health", "/cluster", ClusterView), ("Our addresses", ADDRESSES, ClusterView)]),
+    ("Customers", &[("All customers", "/customers", CustomersView), ("Usage", "/usage", CustomersView)]),
     ("Resellers", &[("Resellers", "/resellers", CustomersView)]),
     (
         "Staff",
@@ -54,7 +54,7 @@ const CUSTOMER: [Group; 5] = [
     (
         "Domains",
         &[
-            ("Domains", "/domains", DomainView),
+            ("All domains", "/domains", DomainView),
             ("Directories", "/directories", SettingsView),
             ("Our addresses", ADDRESSES, DomainView),
         ],
@@ -84,19 +84,20 @@ const CUSTOMER: [Group; 5] = [
     ),
 ];
 const DOMAIN: [Group; 5] = [
-    ("Overview", &[("Overview", "/overview", DomainView), ("Waiting mail", "/queue", DomainView)]),
+    ("Overview", &[("Overview", "/overview", DomainView)]),
     (
         "Incoming mail",
         &[
             ("Start", "/start", DomainView),
             ("Destination server", "/relay", RouteView),
             ("Mailboxes", "/mailboxes", MailboxesView),
+            ("Waiting mail", "/queue", DomainView),
             ("Test mail", "/test-mail", RouteView),
         ],
     ),
-    ("Filter", &[("Filter", "/filter", FilterView), ("Allow and block", "/senders", SendersChange)]),
+    ("Filter", &[("Spam and viruses", "/filter", FilterView), ("Allow and block", "/senders", SendersChange)]),
     ("Outgoing mail", &[("Outgoing mail", "/sending", SendingView)]),
-    ("Domain settings", &[("Domain settings", "/settings", DomainChange)]),
+    ("Domain settings", &[("General", "/settings", DomainChange)]),
 ];
 
 #[derive(Clone)]
@@ -104,6 +105,8 @@ pub(super) struct Link {
     pub(super) label: String,
     pub(super) href: String,
     pub(super) is_current: bool,
+    /// The pages of a group that has several.
+    pub(super) pages: Vec<Link>,
 }
 
 /// The links around a page.
@@ -155,6 +158,7 @@ impl Menu {
         let is_current = |pages: &[Link]| pages.iter().any(|it| it.is_current);
         let groups = self.0.iter().map(|(label, pages)| Link {
             is_current: is_current(pages),
+            pages: if pages.len() > 1 { pages.clone() } else { Vec::new() },
             ..link(label, pages[0].href.clone())
         });
         let pages = self.0.iter().map(|(_, pages)| pages).find(|pages| is_current(pages) && pages.len() > 1);
@@ -277,5 +281,5 @@ pub(super) fn mailbox_page(customer: &str, address: &str, page: &str) -> String 
 }
 
 fn link(label: &str, href: String) -> Link {
-    Link { label: label.into(), href, is_current: false }
+    Link { label: label.into(), href, is_current: false, pages: Vec::new() }
 }

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 tokio::task_local! {
     /// The time zone of the person who reads the page.
-    pub(super) static ZONE: Zone;
+    pub(crate) static ZONE: Zone;
 }
 
 /// The colour of a state. Text always carries the meaning too.
@@ -226,6 +226,25 @@ pub fn ago(unix_s: u64) -> Markup {
     html! { time datetime=(Timestamp(unix_s).rfc3339()) title=(local(unix_s, TIME)) { (text) } }
 }
 
+/// Returns an SMTP reply without its codes, such as `550` and `5.1.1`.
+pub fn without_codes(reply: &str) -> String {
+    let is_status = |word: &str| {
+        let parts = Vec::from_iter(word.trim_matches(['(', ')', '#', '[', ']', ':']).split('.'));
+        matches!(parts[..], ["2" | "4" | "5", a, b] if [a, b].iter().all(|it| it.len() <= 3 && it.parse::<u16>().is_ok()))
+    };
+    let is_code = |word: &str| word.len() == 3 && word.starts_with(['2', '4', '5']) && word.parse::<u16>().is_ok();
+    let mut kept = Vec::<&str>::new();
+    for word in reply.split_whitespace() {
+        let (code, rest) = word.split_once('-').unwrap_or((word, ""));
+        // Elsewhere such a number may be a size.
+        let begins_reply = kept.last().is_none_or(|it| it.ends_with(':'));
+        if !is_status(word) && !(is_code(code) && (is_status(rest) || rest.is_empty() && begins_reply)) {
+            kept.push(word);
+        }
+    }
+    kept.join(" ")
+}
+
 /// Renders text in which backticks enclose code.
 pub fn prose(text: &str) -> Markup {
     html! {
@@ -244,6 +263,17 @@ fn dated(unix_s: u64, text: &str) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reply_loses_its_codes_and_no_other_number() {
+        for (reply, plain) in [
+            ("552 5.2.2 Mailbox is over 500 MB", "Mailbox is over 500 MB"),
+            ("550-5.1.1 No such 550-5.1.1 user (#5.1.1)", "No such user"),
+            ("host 5.6.7.8 said: 451 Try later", "host 5.6.7.8 said: Try later"),
+        ] {
+            assert_eq!(without_codes(reply), plain);
+        }
+    }
 
     #[test]
     fn times_and_prose_are_marked_up() {

@@ -4,6 +4,7 @@
 //! status codes alone, because the text of a reply may name a recipient.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::tables::traffic::{Day, HOURS};
@@ -14,6 +15,7 @@ use super::domain::Owner;
 use super::domain_status::OVERDUE_S;
 use super::elsewhere::Waiting;
 pub use super::elsewhere::{RECENT_HOURS, recent_deliveries};
+use super::ids::CustomerId;
 use super::last_results::is_refused;
 use super::pause;
 use super::timestamp::Timestamp;
@@ -108,6 +110,17 @@ pub struct WaitingDomain {
     pub code: Option<String>,
     /// True if the domain has a route and its server fails, or its mail has waited 15 minutes.
     pub needs_attention: bool,
+    /// The domain's owner, if it needs attention.
+    #[serde(skip)]
+    owner: Option<CustomerId>,
+}
+
+impl WaitingDomain {
+    /// Returns the customer whose own server keeps the mail waiting, if that is the cause.
+    pub fn at_fault(&self) -> Option<&CustomerId> {
+        let is_ours = matches!(self.reason, WaitReason::Queued | WaitReason::Held | WaitReason::Paused);
+        self.owner.as_ref().filter(|_| self.needs_attention && !is_ours)
+    }
 }
 
 /// The last day's mail and the waiting mail. All figures count recipients.
@@ -133,6 +146,12 @@ pub struct Flow {
     /// Recent deliveries to domains whose server fails now. They prove nothing about the present.
     #[serde(skip)]
     delivered_before_failure: u64,
+    /// The domains that the figures cover.
+    #[serde(skip)]
+    domain_count: u64,
+    /// The domains whose customer's own server fails, counted by customer.
+    #[serde(skip)]
+    failing_customers: BTreeMap<CustomerId, u64>,
 }
 
 impl Default for Flow {
@@ -149,6 +168,8 @@ impl Default for Flow {
             domains_needing_attention: 0,
             missing_datacenters: Vec::new(),
             delivered_before_failure: 0,
+            domain_count: 0,
+            failing_customers: BTreeMap::new(),
         }
     }
 }
@@ -158,6 +179,7 @@ impl Flow {
     pub fn of_all_mail(view: &View<'_>) -> Flow {
         let mut flow = Flow { waiting: view.elsewhere().recipients(view.queue()), ..Flow::default() };
         flow.add_day(&view.queue().traffic(None));
+        flow.domain_count = view.queue().routes().len() as u64;
         flow.quarantined = view.queue().quarantined_in_fleet(None);
         let rejecting = view.elsewhere().rejecting_domains(view.queue());
         flow.rejected = rejecting.into_iter().map(|name| view.rejected(name).recipients).sum();
@@ -170,6 +192,7 @@ impl Flow {
     /// Adds the mail to one domain. Reads nothing of other domains.
     pub fn add_domain(&mut self, view: &View<'_>, name: &str) {
         self.add_day(&view.queue().traffic(Some(name)));
+        self.domain_count += 1;
         if let Ok(Some(Owner { customer })) = view.peek(&Owner::key(name)) {
             let owner = QuarantineOwner { customer: customer.to_string(), domain: name.into() };
             self.quarantined += view.queue().quarantined_in_fleet(Some(&owner));
@@ -199,14 +222,27 @@ impl Flow {
                 untried.reason = *reason;
                 untried.code = code.clone();
                 untried.needs_attention = true;
+                untried.owner = owner_of(view, &untried.domain);
+                if let Some(customer) = untried.at_fault() {
+                    *self.failing_customers.entry(customer.clone()).or_default() += 1;
+                }
             }
         }
         self.domains.sort_by_key(|it| Reverse((it.needs_attention, it.recipients)));
     }
 
-    /// True if mail needs attention, and no domain whose server still works had a recent delivery.
+    /// True if operators must look at the waiting mail.
+    ///
+    /// Some customer's server is always down, and that customer is told. So those count only if a fifth
+    /// of the domains fail, at several customers, which suggests a cause on our side.
+    pub fn concerns_operators(&self) -> bool {
+        let failing: u64 = self.failing_customers.values().sum();
+        self.domains_needing_attention > failing || self.failing_customers.len() > 1 && 5 * failing > self.domain_count
+    }
+
+    /// True if mail waits for more than one customer's server, and no server that still works took any lately.
     pub fn is_stalled(&self) -> bool {
-        self.domains_needing_attention > 0
+        (self.concerns_operators() || self.failing_customers.len() > 1)
             && self.recent(|hour| hour.delivered) <= self.delivered_before_failure
     }
 
@@ -252,19 +288,27 @@ impl Flow {
         let at = self
             .domains
             .partition_point(|it| (Reverse((it.needs_attention, it.recipients)), &*it.domain) < rank);
+        let listed = WaitingDomain {
+            domain: name.into(),
+            customer: None,
+            customer_name: None,
+            recipients: waiting.recipients,
+            oldest_at,
+            reason,
+            code: code.filter(|code| !code.is_empty()).map(String::from),
+            needs_attention,
+            owner: needs_attention.then(|| owner_of(view, name)).flatten(),
+        };
+        if let Some(customer) = listed.at_fault() {
+            *self.failing_customers.entry(customer.clone()).or_default() += 1;
+        }
         if at < DOMAINS_SHOWN_MAX {
-            let listed = WaitingDomain {
-                domain: name.into(),
-                customer: None,
-                customer_name: None,
-                recipients: waiting.recipients,
-                oldest_at,
-                reason,
-                code: code.filter(|code| !code.is_empty()).map(String::from),
-                needs_attention,
-            };
             self.domains.insert(at, listed);
             self.domains.truncate(DOMAINS_SHOWN_MAX);
         }
     }
+}
+
+fn owner_of(view: &View<'_>, domain: &str) -> Option<CustomerId> {
+    Some(view.peek(&Owner::key(domain)).ok()??.customer)
 }

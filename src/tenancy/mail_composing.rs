@@ -1,12 +1,10 @@
 //! Pure. Composes a mail for its reader: under their reseller's name, with times in their zone.
 
 use holdfast_core::queue::notice::{Html, Notice};
-use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::smtp::address::Mailbox;
 
-use super::domain::Domain;
 use super::error::ServiceResult;
-use super::filter::settings::DomainFilter;
+use super::filter::digest_zone;
 use super::logo::Logo;
 use super::mail::Mail;
 use super::mail_html;
@@ -19,17 +17,11 @@ impl Mail {
     /// Returns the zone of the reader's account, or else that of the customer's digests.
     fn zone(&self, view: &View<'_>) -> ServiceResult<Zone> {
         let account = view.peek(&PersonRef::address_key(&self.to.to_string(), &self.realm))?;
-        let mut name = account.map(|it| view.peek(&it.key())).transpose()?.flatten().and_then(|it| it.zone);
-        if let Some(customer) = self.realm.customer().filter(|_| name.is_none()) {
-            let domains = view.names(&Domain::prefix(customer));
-            let domain = domains.iter().find(|it| *it == self.to.domain()).or(domains.first());
-            let owner = QuarantineOwner {
-                customer: customer.to_string(),
-                domain: domain.cloned().unwrap_or_default(),
-            };
-            name = view.peek(&DomainFilter::key(&owner))?.map(|it| it.digest_zone);
+        let name = account.map(|it| view.peek(&it.key())).transpose()?.flatten().and_then(|it| it.zone);
+        match (name.as_deref().and_then(Zone::named), self.realm.customer()) {
+            (None, Some(customer)) => digest_zone::of(view, customer, self.to.domain()),
+            (own, _) => Ok(own.unwrap_or_default()),
         }
-        Ok(name.as_deref().and_then(Zone::named).unwrap_or_default())
     }
 
     /// Gives the mail its sender, its design and its last lines. `site` and `logo` are the service's own.

@@ -15,7 +15,7 @@ pub struct Site {
     pub url: String,
     /// The service's name.
     pub name: String,
-    /// The way to reach support; empty if none is named.
+    /// The way to reach support. Without its own, a reseller has the service's.
     pub support: String,
     /// The reseller whose face it is, with the version of its logo.
     pub reseller: Option<(ResellerId, Option<String>)>,
@@ -27,7 +27,7 @@ impl Site {
         Ok(Reseller::of(view, realm)?.map_or(self.clone(), |Reseller { id, name, support, logo, .. }| Site {
             url: self.url.clone(),
             name,
-            support,
+            support: if support.is_empty() { self.support.clone() } else { support },
             reseller: Some((id, logo)),
         }))
     }

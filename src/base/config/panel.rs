@@ -18,7 +18,7 @@ pub struct PanelSection {
     pub name: String,
     /// A PNG or SVG file that pages show beside the name. Empty: Holdfast's mark.
     pub logo: PathBuf,
-    /// The way to reach support: an address, an https URL, or a line of text.
+    /// The way to reach support: an address, an https URL, or a line of text. Empty: the postmaster.
     pub support: String,
     /// The panel's own certificate chain.
     pub tls_cert: Option<PathBuf>,

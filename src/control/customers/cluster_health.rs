@@ -12,7 +12,8 @@
 //!   full, or all nodes are drained; in a fleet, no datacenter accepts mail.
 //!
 //! A domain needs attention if it has a route and its server fails, its mail is held, or its oldest
-//! mail has waited 15 minutes. The verdict also warns if at least ten recent recipients bounced,
+//! mail has waited 15 minutes. A customer's own server counts only as `Flow::concerns_operators`
+//! says. The verdict also warns if at least ten recent recipients bounced,
 //! and more than were delivered. Without a quorum the API answers 503, and staff who are logged in
 //! still see nodes, certificates and drills.
 
@@ -281,7 +282,8 @@ fn explain(why: &NotAccepting) -> &str {
 }
 
 fn waiting_finding(flow: &Flow) -> Option<String> {
-    let first = flow.domains.first().filter(|first| first.needs_attention)?;
+    let troubled = flow.domains.iter().filter(|it| it.needs_attention && (flow.concerns_operators() || flow.is_stalled()));
+    let first = troubled.min_by_key(|it| it.at_fault().is_some())?;
     Some(match flow.domains_needing_attention - 1 {
         0 => format!("Mail waits for {}. {}.", first.domain, first.reason.label()),
         1 => format!("Mail waits for {} and 1 other domain.", first.domain),

@@ -58,6 +58,7 @@ fn verdict(cluster: &ClusterOverview) -> Markup {
         Health::NotAccepting => (Tone::Bad, "No mail is accepted"),
         Health::NoQuorum => (Tone::Bad, "No quorum: no mail flows here"),
     };
+    let failing = cluster.mail.iter().flat_map(|it| &it.domains).find(|it| it.at_fault().is_some());
     let body = html! {
         h2.verdict id="verdict" { (headline) }
         @if !cluster.findings.is_empty() { ul { @for finding in &cluster.findings { li { (ui::prose(finding)) } } } }
@@ -76,6 +77,9 @@ fn verdict(cluster: &ClusterOverview) -> Markup {
                 }
             }
             _ => {}
+        }
+        @if let Some(first) = failing.filter(|_| cluster.health == Health::Flowing) {
+            p { "Mail waits for a customer's own server, at " (first.domain) ". That is no fault of the service, and we notify such customers." }
         }
     };
     ui::callout(tone, body)

@@ -135,16 +135,16 @@ fn row(cx: &Context, item: &LogItem) -> Vec<Markup> {
     };
     let outcome = html! {
         p { @if item.put_off { (ui::badge(Tone::Warn, "Deferred")) } @else { (badge(item.outcome)) } }
-        @if let Some(reason) = &item.reason {
+        @if let Some(word) = &item.reason {
             p.small {
-                (Measure::of_refusal(reason).label()) ". " @if item.put_off { "The sender was told to try again. " }
-                @if reason == "unknown_mailbox" && may(cx, Permission::MailboxesChange) {
+                (Measure::of_refusal(word).label()) ". " @if item.put_off { "The sender was told to try again. " }
+                @if word == "unknown_mailbox" && may(cx, Permission::MailboxesChange) {
                     a href={ (domain_path(cx, item)) "/mailboxes" } { "Add the mailbox" }
                 }
             }
         }
         @if let Some(detail) = item.detail.as_ref().filter(|_| item.outcome != Outcome::Delivered) {
-            p.small.muted { bdi { (detail) } @if let Some(client) = &item.client { " · " (client) } }
+            p.small.muted { bdi { (reason(cx, detail)) } @if let Some(client) = item.client.as_ref().filter(|_| cx.is_for_administrator()) { " · " (client) } }
         }
         @if let Some(button) = allow_button(cx, item) { (button) }
     };
@@ -155,6 +155,10 @@ fn row(cx: &Context, item: &LogItem) -> Vec<Markup> {
         outcome,
         html! { span.small { (ui::time(item.time.0)) } },
     ]
+}
+
+fn reason(cx: &Context, detail: &str) -> String {
+    if cx.is_for_administrator() { detail.into() } else { ui::without_codes(detail) }
 }
 
 fn domain_path(cx: &Context, item: &LogItem) -> String {
@@ -196,7 +200,7 @@ fn allow_button(cx: &Context, item: &LogItem) -> Option<Markup> {
     }))
 }
 
-fn step(step: &LogStep, names_node: bool) -> Markup {
+fn step(cx: &Context, step: &LogStep, names_node: bool) -> Markup {
     let (title, tone) = match &*step.step {
         "handed off" => ("Delivered", "good"),
         "acknowledged" => ("Accepted", "info"),
@@ -211,9 +215,11 @@ fn step(step: &LogStep, names_node: bool) -> Markup {
         word => (word, "neutral"),
     };
     let text = step.text.strip_prefix("sender checked, ").unwrap_or(&step.text);
+    let is_technical = cx.is_for_administrator();
+    let is_failure = matches!(tone, "warn" | "bad");
     html! { li.(tone) {
-        p { strong { (title[..1].to_uppercase()) (title[1..]) } " " bdi { (text) } }
-        @if let Some(reply) = &step.reply { p.small { code { (reply) } } }
+        p { strong { (title[..1].to_uppercase()) (title[1..]) } @if is_technical { " " bdi { (text) } } }
+        @if let Some(reply) = step.reply.as_ref().filter(|_| is_technical || is_failure) { p.small { (cx.smtp_reply(reply)) } }
         p.small.muted {
             (ui::moment(step.time.0))
             @if names_node { " · " @if let Some(name) = &step.datacenter { (name) " " } "node " (step.node) }
@@ -224,7 +230,7 @@ fn step(step: &LogStep, names_node: bool) -> Markup {
 fn summary(cx: &Context, story: &LogStory) -> Markup {
     let recipients = html! { ul.plain { @for it in &story.recipients { li {
         bdi { (it.to) } " " (badge(it.outcome))
-        @if let Some(detail) = it.detail.as_ref().filter(|_| it.outcome != Outcome::Delivered) { " " bdi.small.muted { (detail) } }
+        @if let Some(detail) = it.detail.as_ref().filter(|_| it.outcome != Outcome::Delivered) { " " bdi.small.muted { (reason(cx, detail)) } }
         @if it.outcome == Outcome::Quarantined && may(cx, Permission::QuarantineView) {
             " " a.small href={ (realm::path(cx, "quarantine")) "?to=" (encode(&it.to)) } { "Open the quarantine" }
         }
@@ -247,9 +253,10 @@ fn summary(cx: &Context, story: &LogStory) -> Markup {
 async fn show(cx: Context) -> PageResult {
     let story = cx.caller()?.log_story(cx.param("customer"), cx.param("message")).await?;
     let receipt = realm::path(&cx, &format!("logs/{}/receipt", story.id));
+    let is_shown = |it: &&LogStep| !it.is_internal && (cx.is_for_administrator() || it.step != "note");
     let way = html! {
         ol.timeline {
-            @for it in story.steps.iter().filter(|it| !it.is_internal) { (step(it, false)) }
+            @for it in story.steps.iter().filter(is_shown) { (step(&cx, it, false)) }
             li.(if story.erased_at.is_some() { "good" } else { "neutral" }) {
                 @match story.copies.strip_prefix("Erased").filter(|_| story.erased_at.is_some()) {
                     Some(places) => p { strong { "Erased" } (places) },
@@ -258,7 +265,9 @@ async fn show(cx: Context) -> PageResult {
                 @if let Some(at) = story.erased_at { p.small.muted { (ui::moment(at.0)) } }
             }
         }
-        (ui::details("Technical details", html! { ol.timeline { @for it in &story.steps { (step(it, true)) } } }))
+        @if cx.is_for_administrator() {
+            (ui::details("Technical details", html! { ol.timeline { @for it in &story.steps { (step(&cx, it, true)) } } }))
+        }
     };
     let body = html! {
         (gaps("This timeline may be incomplete", &story.gaps))

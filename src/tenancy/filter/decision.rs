@@ -166,6 +166,9 @@ impl Decision {
 pub struct Request {
     /// The time.
     pub at: Timestamp,
+    /// The address of the one who hears of the decision. Earlier versions noted none.
+    #[serde(default)]
+    pub by: Option<String>,
 }
 
 impl Request {
@@ -184,9 +187,10 @@ impl Request {
         tx: &mut Transaction<'_>,
         owner: &QuarantineOwner,
         item: ItemId,
+        by: Option<String>,
         end: Timestamp,
     ) -> ServiceResult<()> {
         place::check_addition(tx, Kind::Request, owner, (1, REQUESTS_MAX), "open requests")?;
-        tx.put_until(&Self::key(owner, item), &Request { at: tx.now() }, end)
+        tx.put_until(&Self::key(owner, item), &Request { at: tx.now(), by }, end)
     }
 }

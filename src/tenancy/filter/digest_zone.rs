@@ -1,12 +1,24 @@
-//! Pure. Has a new domain's digests go in its administrator's morning.
+//! Pure. The time zone of a domain's digests, which is also that of every reader without one of their own.
+//!
+//! A new domain gets its administrator's.
 
 use holdfast_core::queue::feature_level;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 
-use super::place::quarantine_owner_of;
+use super::place::{followed, quarantine_owner_of};
 use super::settings::DomainFilter;
 use crate::domain::Domain;
 use crate::person::Person;
-use crate::{Realm, Role, ServiceResult, Transaction};
+use crate::zone::Zone;
+use crate::{CustomerId, Realm, Role, ServiceResult, Transaction, View};
+
+/// Returns the zone of `domain`, or if the customer lacks that, of its first domain.
+pub fn of(view: &View<'_>, customer: &CustomerId, domain: &str) -> ServiceResult<Zone> {
+    let domains = view.names(&Domain::prefix(customer));
+    let domain = domains.iter().find(|it| *it == domain).or(domains.first()).cloned().unwrap_or_default();
+    let owner = followed(view, &QuarantineOwner { customer: customer.to_string(), domain });
+    Ok(view.peek(&DomainFilter::key(&owner))?.and_then(|it| Zone::named(&it.digest_zone)).unwrap_or_default())
+}
 
 /// Sets the zone of a domain that has no settings for people yet.
 fn begin(tx: &mut Transaction<'_>, claim: &Domain, zone: &str) -> ServiceResult<()> {

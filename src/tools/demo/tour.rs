@@ -1,6 +1,6 @@
 //! `demo --keep-running`: customers, accounts and a trickle of mail for a visitor of the panel.
 //!
-//! Its links log in as a superuser, as support and as a customer. With rspamd and clamd, it fills a
+//! Its links log in as a superuser, support, a reseller and a customer. With rspamd and clamd, it fills a
 //! quarantine, and prints its digests' links. It also prints a customer's SMTP login. Ctrl-C stops
 //! everything, and removes the files unless `--keep` names a directory.
 
@@ -26,8 +26,13 @@ use super::sending::Login;
 use crate::testmail::smtp_client::Connection;
 
 /// Name, domain and restriction of each customer.
-const CUSTOMERS: [(&str, &str, bool); 2] =
-    [("Example Clinic", "clinic.example", false), ("Example Aerospace", "aerospace.example", true)];
+const CUSTOMERS: [(&str, &str, bool); 3] = [
+    ("Example Clinic", "clinic.example", false),
+    ("Example Aerospace", "aerospace.example", true),
+    ("Example Dental", "dental.example", false),
+];
+/// The administrator of the reseller that has the last of them.
+const RESELLER: &str = "owner@it.example";
 const MAILBOXES: [&str; 5] = ["admin", "billing", "office", "reception", "records"];
 const SUPPORT: &str = "support@demo.example";
 const TRICKLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -72,11 +77,14 @@ impl Tour<'_> {
         let form = superuser.client.get("/staff/keys/new").await?.into_body();
         let page = superuser.client.submit(&form, &[("access", "all"), ("name", "Demo")]).await?;
         let mut api = PanelClient { api_key: text_of(&page, "api-key")?, ..PanelClient::new(&panel) };
-        let clinic = Box::pin(self.add_customer(&mut api, CUSTOMERS[0])).await?;
-        Box::pin(self.add_customer(&mut api, CUSTOMERS[1])).await?;
+        let clinic = Box::pin(self.add_customer(&mut api, CUSTOMERS[0], None)).await?;
+        Box::pin(self.add_customer(&mut api, CUSTOMERS[1], None)).await?;
+        let firm = api.api("POST", "/resellers", json!({ "name": "Example IT", "administrator": RESELLER })).await?;
+        Box::pin(self.add_customer(&mut api, CUSTOMERS[2], firm["id"].as_str())).await?;
+        let reseller = Account::accept(&panel, RESELLER, text(&firm["link"])).await?;
         let customer = Account::accept(&panel, text(&clinic["administrator"]), text(&clinic["link"])).await?;
         let accounts = self
-            .serve_links([("superuser", superuser), ("support", support), ("customer", customer)])
+            .serve_links([("superuser", superuser), ("support", support), ("reseller", reseller), ("customer", customer)])
             .await?;
         let filter = format!("/customers/{}/domains/{}/filter", text(&clinic["id"]), CUSTOMERS[0].1);
         let login = Box::pin(self.add_credential(&mut api, text(&clinic["id"]))).await?;
@@ -107,9 +115,13 @@ impl Tour<'_> {
         &self,
         api: &mut PanelClient,
         customer: (&str, &str, bool),
+        reseller: Option<&str>,
     ) -> anyhow::Result<Value> {
         let (name, domain, restricted) = customer;
-        let new = json!({ "name": name, "domain": domain, "administrator": format!("admin@{domain}"), "restricted": restricted });
+        let new = json!({
+            "name": name, "domain": domain, "administrator": format!("admin@{domain}"), "restricted": restricted,
+            "reseller": reseller,
+        });
         let created = api.api("POST", "/customers", new).await?;
         let path = format!("/customers/{}/domains/{domain}", text(&created["id"]));
         self.publish_records(api).await?;
@@ -153,7 +165,7 @@ impl Tour<'_> {
     }
 
     async fn send_mail(&self, round: usize) -> std::io::Result<()> {
-        let (_, domain, _) = CUSTOMERS[usize::from(round % 4 == 3)];
+        let (_, domain, _) = CUSTOMERS[[0, 0, 2, 1][round % 4]];
         let to = format!("{}@{domain}", MAILBOXES[round % MAILBOXES.len()]);
         self.send(1 + round as u64 % 3, samples::wanted(&to, round, &date())).await
     }
@@ -164,7 +176,7 @@ impl Tour<'_> {
     }
 
     /// Starts the server of the links, and describes each account.
-    async fn serve_links(&self, accounts: [(&str, Account); 3]) -> anyhow::Result<Value> {
+    async fn serve_links(&self, accounts: [(&str, Account); 4]) -> anyhow::Result<Value> {
         let [cert, key] = ["pki/node-1.crt", "pki/node-1.key"].map(|file| self.nodes.dir.join(file));
         let tls =
             acceptor(&[(&cert, &key)], false, TlsMin::default())?.context("node 1 has no certificate")?;
@@ -196,13 +208,14 @@ impl Tour<'_> {
             });
             return println!("{all}");
         }
-        println!("\nThe cluster keeps running, with two customers and a trickle of mail.");
+        println!("\nThe cluster keeps running, with three customers, a reseller and a trickle of mail.");
         println!(
             "Each link logs you in. Accept your browser's warning: the certificate is the demo's own.\n"
         );
         let roles = [
             ("superuser", "sees everything"),
             ("support", "does not see the restricted customer"),
+            ("reseller", "Example IT, which manages Example Dental"),
             ("customer", "administrator of Example Clinic"),
         ];
         for (role, about) in roles {

@@ -51,7 +51,7 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     let before = unmarked.get("/cluster").json()["mail"].take();
     send(&panel, &["a@aerospace.example", "b@aerospace.example", "c@aerospace.example"]);
     let root = &panel.superuser().browser;
-    page_with(root, "Mail flows, but needs attention", "Mail waits for aerospace.example")
+    page_with(root, "Mail flows", "a customer's own server, at aerospace.example")
         .assert_text("GiB free");
     assert_eq!(unmarked.get("/cluster").json()["mail"], before);
     assert_eq!(unmarked.get(&format!("{}/traffic", claim.domain_path)).json(), before);
@@ -59,7 +59,8 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     assert!(!page.body.contains("aerospace") && !page.body.contains("GiB"), "{page}");
 
     send(&panel, &["a@clinic.example", "b@clinic.example", "d@aerospace.example"]);
-    page_with(&support.browser, "Mail is accepted, but not delivered", "The server cannot be reached");
+    page_with(&support.browser, "Mail flows", "The server cannot be reached");
+    page_with(root, "Mail is accepted, but not delivered", "and 1 other domain");
     let own = json!(["clinic.example", 2, "unreachable"]);
     let hidden = json!(["aerospace.example", 4, "unreachable"]);
     for node in 1..=3 {
@@ -90,13 +91,17 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     failing.set_down(true);
     panel.nodes.route("clinic.example", failing.address());
     send(&panel, &["a@clinic.example"]);
-    page_with(&support.browser, "Mail is accepted, but not delivered", "Delivered 2");
+    page_with(root, "Mail is accepted, but not delivered", "Delivered 2");
 
     // A second domain on that server gets no probe of its own.
     panel.domain(&clinic, "second.example");
     panel.nodes.route("second.example", failing.address());
     send(&panel, &["a@second.example"]);
-    page_with(&support.browser, "Mail is accepted, but not delivered", "and 1 other domain");
+    wait_for("its reason", PATIENCE, || {
+        let all = waiting(&unmarked.get("/cluster").json()["mail"]);
+        all.as_array().unwrap().contains(&json!(["second.example", 1, "unreachable"]))
+    });
+    page_with(&support.browser, "Mail flows", "a customer's own server");
 }
 
 #[test]

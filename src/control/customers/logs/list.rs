@@ -24,6 +24,7 @@ use holdfast_events::trace::stories;
 use holdfast_events::trace::story::{Outcome, RecipientStory, Story};
 use holdfast_tenancy::counts::DAY_S;
 use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::filter::digest_zone;
 use holdfast_tenancy::filter::senders::Remedy;
 use holdfast_tenancy::zone::Zone;
 use holdfast_tenancy::{Permission, ServiceError, ServiceResult, Timestamp, View};
@@ -518,7 +519,14 @@ impl Caller {
 
     /// Returns the zone in which the caller reads times.
     pub fn zone(&self) -> Zone {
-        self.principal.zone.as_deref().and_then(Zone::named).unwrap_or_default()
+        let me = &self.principal;
+        // Days in the API stay those of UTC.
+        let usual = || {
+            let customer = me.realm.customer().filter(|_| me.session.is_some())?;
+            let domain = me.actor.name.rsplit('@').next()?;
+            self.service.read(|view| digest_zone::of(view, customer, domain)).ok()
+        };
+        me.zone.as_deref().and_then(Zone::named).or_else(usual).unwrap_or_default()
     }
 }
 

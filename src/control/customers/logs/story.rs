@@ -4,7 +4,7 @@ use holdfast_core::queue::MessageId;
 use holdfast_events::trace::receipt::{AskedCluster, Receipt};
 use holdfast_events::trace::scope::Scope;
 use holdfast_events::trace::search::Query;
-use holdfast_events::trace::statement::{Step, Time};
+use holdfast_events::trace::statement::{Event, Step, Time};
 use holdfast_events::trace::story::{Outcome, Story};
 use holdfast_events::trace::{stories, wording};
 use holdfast_tenancy::View;
@@ -58,7 +58,7 @@ pub struct LogRecipient {
 /// One step.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct LogStep {
-    /// The time on the node's clock.
+    /// The time on the node's clock, but never before that of the step before.
     pub time: Timestamp,
     /// The node's datacenter, if there are several.
     pub datacenter: Option<String>,
@@ -75,11 +75,32 @@ pub struct LogStep {
     pub is_internal: bool,
 }
 
+/// Ranks an event by what must precede it. Times alone would not do: clocks differ, and the leader may
+/// deliver a message before its sender has the reply.
+fn stage(event: &Event, arrival: Option<Time>) -> u8 {
+    match event.step {
+        Step::Received { .. } | Step::Created { .. } => 0,
+        Step::Note { .. } if Some(event.time) == arrival => 1,
+        Step::Judged { .. } => 2,
+        Step::Durable { .. } => 3,
+        Step::Acknowledged { .. } => 4,
+        _ => 5,
+    }
+}
+
 impl From<&Story> for LogStory {
     fn from(story: &Story) -> LogStory {
         let seconds = |time: Time| Timestamp(time.0 / 1000);
-        let steps = wording::timeline(story).into_iter().map(|(it, phrase)| LogStep {
-            time: seconds(it.event.time),
+        let mut timeline = wording::timeline(story);
+        let arrival = story.events.iter().find(|it| matches!(it.event.step, Step::Received { .. }));
+        timeline.sort_by_key(|(it, _)| stage(&it.event, arrival.map(|it| it.event.time)));
+        let mut latest = Time(0);
+        let mut in_order = |time: Time| {
+            latest = latest.max(time);
+            latest
+        };
+        let steps = timeline.into_iter().map(|(it, phrase)| LogStep {
+            time: seconds(in_order(it.event.time)),
             datacenter: it.datacenter.clone(),
             node: it.node,
             step: phrase.title.into(),

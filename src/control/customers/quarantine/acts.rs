@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_base::config::network::Network;
 use holdfast_core::queue::quarantine::{ITEMS_MAX, ItemId, QuarantineAct};
 use holdfast_filter::reading::Heading;
+use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::Realm;
 use holdfast_tenancy::activity::ActivityKind;
 use holdfast_tenancy::allowance::{Allowance, Renewal};
@@ -267,6 +268,7 @@ impl Caller {
                         if is_recovery && self.acts_unread(tx, &item)? {
                             redirection::note_unread_recovery(tx, item.quarantine_owner())?;
                         }
+                        self.answer_request(tx, customer, &item, choice.act)?;
                         let (id, mut decision) = self.decision(tx, &item, choice.act);
                         let mut detail = String::from(confirmation(choice.act, &item));
                         if let Some(heading) = headings.get(&item.id).filter(|_| choice.lists_sender) {
@@ -281,6 +283,30 @@ impl Caller {
         }
         Decision::save_all(tx, customer.as_str(), &decisions, carried_out)?;
         Ok(results)
+    }
+
+    /// Tells the one who has requested the release of `item` what was decided.
+    fn answer_request(
+        &self,
+        tx: &mut Transaction<'_>,
+        customer: &CustomerId,
+        item: &Item,
+        act: QuarantineAct,
+    ) -> ServiceResult<()> {
+        let Some(Request { at, by: Some(by) }) = tx.get(&Request::key(item.quarantine_owner(), item.id))? else {
+            return Ok(());
+        };
+        let to = Mailbox::parse(&by).ok().filter(|_| by != self.principal.actor.name);
+        let (subject, result) = match act {
+            QuarantineAct::Recover => ("The message that you asked for was released", "It is on its way to your mailbox."),
+            QuarantineAct::Return => ("The message that you asked for was returned", "It has gone back to its sender instead."),
+            _ => (
+                "The message that you asked for was not released",
+                "Somebody who looks after your mail has deleted it instead. If you need it, ask your administrator, or the sender.",
+            ),
+        };
+        let text = format!("On {at} you requested the release of a message that had arrived on {}.\n\n{result}\n", item.received_at());
+        outbox::tell(tx, &Realm::Customer(customer.clone()), to.as_slice(), subject, &text)
     }
 
     /// Allows or blocks the author of `item` for its mailbox. Returns a further sentence for the result.
@@ -414,7 +440,8 @@ impl Caller {
                 &format!("{}/{}@{}", customer.id, item.judged().mailbox, quarantine_owner.domain),
             )?;
             let end = self.service.operations.end_of(&item);
-            Request::save(tx, quarantine_owner, item.id, end)?;
+            let by = self.principal.key.is_none().then(|| self.principal.actor.name.clone());
+            Request::save(tx, quarantine_owner, item.id, by, end)?;
             self.record(tx, ActivityKind::Change, event(&customer.id, &item, "Requested the release of"));
             let name = readable(&self.principal.actor.name);
             let url = &self.service.settings().site.url;

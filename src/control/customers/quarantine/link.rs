@@ -9,6 +9,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_core::queue::tables::mailboxes;
+use holdfast_tenancy::filter::digest_zone;
+use holdfast_tenancy::zone::Zone;
 use holdfast_tenancy::filter::decision::Decision;
 use holdfast_tenancy::filter::link;
 use holdfast_tenancy::mailbox_user::MailboxUser;
@@ -84,6 +86,11 @@ impl Service {
     /// Returns the face that the reader of a link sees.
     pub fn site_of_link(&self, token: &str) -> ServiceResult<Site> {
         self.read(|view| self.settings().site.of(view, &Realm::Customer(link::read(view, token)?.0)))
+    }
+
+    /// Returns the time zone of a link's reader at `domain`, which is that of the digest.
+    pub fn zone_of_link(&self, token: &str, domain: &str) -> ServiceResult<Zone> {
+        self.read(|view| digest_zone::of(view, &link::read(view, token)?.0, domain))
     }
 
     /// Tells what became of the released message of a link.

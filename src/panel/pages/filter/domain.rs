@@ -7,14 +7,15 @@ use holdfast_control::customers::resellers::defaults::Following;
 use holdfast_core::queue::quarantine::options::{IfAway, Profile};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_tenancy::filter::settings::MailboxWithExceptions;
+use holdfast_tenancy::zone::Zone;
 use holdfast_tenancy::{Page, Permission, Versioned};
 use serde_json::json;
 
 use super::fields::DEFAULTS;
 use super::fields::{
-    HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_right, filled, posted, posted_hours, posted_rights,
+    HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_hours, choices_of_right, filled, posted, posted_hours, posted_rights,
 };
-use super::protection;
+use super::{presets, protection};
 use crate::navigation::mailbox_page;
 use crate::pages::domains::{DOMAIN, below, choices_of, may, place};
 use crate::prelude::*;
@@ -41,7 +42,8 @@ async fn show(cx: Context) -> PageResult {
     let may_change = may(&cx, Permission::FilterChange);
     let switch = cx.form(&below(&cx, "/filter/switch")).version(&version);
     let form = filled(cx.form(&below(&cx, "/filter")).version(&version), &json!(filter));
-    let form = protection::with_lists(form, &filter);
+    let preset = presets::of(&filter);
+    let form = protection::with_lists(form, &filter).with("preset", preset);
     let is_protectable = filter.on && caller.knows_protection();
     let is_forgeable = is_protectable
         && may_change
@@ -52,7 +54,7 @@ async fn show(cx: Context) -> PageResult {
         (ui::card("", html! {
             (state(&filter, &offer))
             @if !has_relay {
-                p { "Set the domain's " a href=(below(&cx, "/relay")) { "relay" } " first." }
+                p { "Set the domain's " a href=(below(&cx, "/relay")) { "destination server" } " first." }
             } @else if may_change && filter.on {
                 (ui::actions(html! {
                     (cx.form(&below(&cx, "/filter/digests")).button("Send digests now"))
@@ -70,9 +72,16 @@ async fn show(cx: Context) -> PageResult {
         @if is_forgeable { (protection::own_domains_offer(&switch)) }
         @if has_relay && (filter.on || !offer.profiles.is_empty()) {
             (form.post(html! { fieldset.bare disabled[!may_change] {
-                (ui::grid(html! { (mail_card(&form, &offer)) (quarantine_card(&form)) }))
-                @if is_protectable { (protection::cards(&form, &filter)) }
-                (people_card(&form, filter.share_reports || offer.takes_reports && caller.may_consent()))
+                (ui::card("", html! { @if is_protectable { (presets::field(&form, preset)) } (digest_fields(&form, &filter)) }))
+                // A refused form shows all its fields, because any may be at fault.
+                details.fold open[form.was_posted()] {
+                    summary { "All settings" }
+                    div {
+                        (ui::grid(html! { (mail_card(&form, &offer)) (quarantine_card(&form)) }))
+                        @if is_protectable { (protection::cards(&form, &filter)) }
+                        (people_card(&form, filter.share_reports || offer.takes_reports && caller.may_consent()))
+                    }
+                }
                 @if may_change { (ui::actions(ui::submit("Save"))) }
             } }))
             (mailboxes_card(&cx, &exceptions))
@@ -158,15 +167,24 @@ fn mail_card(form: &Form, offer: &FilterOffer) -> Markup {
     ui::card("Scanning", fields)
 }
 
+fn digest_fields(form: &Form, filter: &Filter) -> Markup {
+    let mut zones = Zone::names();
+    zones.insert(0, "UTC");
+    zones.extend(Some(&*filter.digest_zone).filter(|it| !zones.contains(it)));
+    let zones = Vec::from_iter(zones.into_iter().map(|name| (name, name.replace('_', " "))));
+    html! { div.columns {
+        (form.select("digest_hours", HOURS, &choices_of_hours(Some(&filter.digest_hours))).hint("People get a list of their new quarantined mail."))
+        (form.select("digest_zone", "Time zone", &zones).hint("Mailbox users see all times in it."))
+    } }
+}
+
 fn quarantine_card(form: &Form) -> Markup {
     let choices = [("true", "Keep it in the quarantine"), ("false", "Deliver it, tagged with a header")];
     let fields = html! {
         (form.radios("quarantine", "Suspicious mail", &choices))
         (form.input("quarantine_at", QUARANTINE_AT).decimal().hint("Usually 7. A lower score quarantines more."))
         (form.input("refuse_at", REFUSE_AT).decimal().hint("Usually 15. The sender gets a bounce."))
-        (form.input("quarantine_days", "Days in quarantine").numeric().hint("1 to 90. This also applies to mail that is already there."))
-        (form.input("digest_hours", HOURS).hint("Such as `8, 12, 16`, or `none`."))
-        (form.input("digest_zone", "Time zone").hint("Such as `America/Chicago`."))
+        (form.input("quarantine_days", "Days in quarantine").numeric().hint("1 to 90. A shorter time applies only to new mail."))
     };
     ui::card("Quarantine", fields)
 }
@@ -241,7 +259,7 @@ async fn save(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
     let saved = match posted_update(&cx) {
         Ok(update) => caller
-            .update_filter(customer, name, &update, cx.version().as_ref())
+            .update_filter(customer, name, &presets::apply(&cx, update), cx.version().as_ref())
             .await
             .map(drop)
             .map_err(Failure::from),

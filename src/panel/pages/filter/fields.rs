@@ -71,22 +71,29 @@ pub(in crate::pages) fn posted<T: DeserializeOwned>(cx: &Context, name: &str) ->
     })
 }
 
-/// Reads the posted hours, written as `8, 16`, `08:00` or `4pm`; `None` if the field is empty.
-pub(in crate::pages) fn posted_hours(cx: &Context) -> Option<Vec<u8>> {
-    let text =
-        cx.field("digest_hours").to_lowercase().replace(":00", "").replace(" am", "am").replace(" pm", "pm");
-    let hour = |word: &str| match (word.strip_suffix("am"), word.strip_suffix("pm")) {
-        (None, None) => word.parse().ok(),
-        (am, pm) => am
-            .or(pm)?
-            .parse()
-            .ok()
-            .filter(|it| (1..=12).contains(it))
-            .map(|it: u8| it % 12 + 12 * u8::from(am.is_none())),
+/// Lists the hours of digests to choose from, with the `present` ones.
+pub(in crate::pages) fn choices_of_hours(present: Option<&[u8]>) -> Vec<(String, String)> {
+    let several: [&[u8]; 3] = [&[8, 16], &[8, 12, 16], &[8, 10, 12, 14, 16]];
+    let mut all = Vec::from_iter((0..24).map(|hour| vec![hour]).chain(several.map(<[u8]>::to_vec)).chain([Vec::new()]));
+    all.extend(present.filter(|it| all.iter().all(|known| known != it)).map(<[u8]>::to_vec));
+    let choice = |hours: Vec<u8>| {
+        let times = Vec::from_iter(hours.iter().map(|hour| format!("{hour:02}:00"))).join(", ");
+        (typed(&hours.into()), if times.is_empty() { "No digests".into() } else { format!("At {times}") })
     };
-    let words = text.split([',', ';', ' ']).filter(|word| !["", "and", "none"].contains(word));
+    all.into_iter().map(choice).collect()
+}
+
+/// The same after a first choice that leaves the hours unset.
+pub(in crate::pages) fn optional_hours(unset: &str, present: Option<&[u8]>) -> Vec<(String, String)> {
+    [(String::new(), unset.to_owned())].into_iter().chain(choices_of_hours(present)).collect()
+}
+
+/// Reads the posted hours; `None` if the field is empty.
+pub(in crate::pages) fn posted_hours(cx: &Context) -> Option<Vec<u8>> {
+    let text = cx.field("digest_hours");
+    let words = text.split([',', ' ']).filter(|word| !["", "none"].contains(word));
     // Anything else is refused as an hour that is too large.
-    (!text.is_empty()).then(|| words.map(|word| hour(word).unwrap_or(u8::MAX)).collect())
+    (!text.is_empty()).then(|| words.map(|word| word.parse().unwrap_or(u8::MAX)).collect())
 }
 
 pub(in crate::pages) fn posted_rights(cx: &Context) -> Result<SomeRights, Failure> {

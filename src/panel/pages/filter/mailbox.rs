@@ -6,7 +6,7 @@ use holdfast_tenancy::filter::settings::Exceptions;
 use serde_json::{Value, json};
 
 use super::fields::{
-    HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_right, filled, posted, posted_hours, posted_rights,
+    HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_right, filled, optional_hours, posted, posted_hours, posted_rights,
     typed,
 };
 use super::protection::TREATMENTS;
@@ -33,7 +33,8 @@ async fn show(cx: Context) -> PageResult {
     let knows_bulk = cx.caller()?.knows_protection();
     let fields = html! { fieldset.bare disabled[!is_own && !sets_scores] {
         (ui::card("", html! {
-            (field("digest_hours", HOURS, &format!("Such as `8, 12, 16`, or `none`, in the time zone {}.", domain.digest_zone)))
+            (form.select("digest_hours", HOURS, &optional_hours("As for the whole domain", own.value.digest_hours.as_deref()))
+                .hint(format!("In the time zone {}.", domain.digest_zone.replace('_', " "))))
             @if sets_scores || !is_own {
                 (field("quarantine_at", QUARANTINE_AT, "A lower score quarantines more.").decimal())
                 (field("refuse_at", REFUSE_AT, "The sender gets a bounce.").decimal())

@@ -3,6 +3,7 @@
 mod domain;
 pub(super) mod fields;
 mod mailbox;
+mod presets;
 mod protection;
 pub(super) mod senders;
 

@@ -4,6 +4,7 @@ use super::message::{ASKED, UNBLOCKED, card, outcome, posted_choice, title, unbl
 use crate::failure::Kind;
 use crate::prelude::*;
 use holdfast_control::customers::quarantine::access::Found;
+use holdfast_control::customers::quarantine::fate::Fate;
 use holdfast_control::customers::quarantine::link::Link;
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -22,10 +23,23 @@ async fn open(cx: &Context) -> Result<Found<Link>, Failure> {
 }
 
 async fn show(cx: Context) -> PageResult {
-    let screen = match open(&cx).await? {
+    let token = cx.param("token");
+    let found = open(&cx).await?;
+    let (fate, domain) = match &found {
+        Found::Decided(decision) => (cx.service().fate_of_link(token, decision).await?, &*decision.domain),
+        Found::Quarantined(link) => (None, link.item.to.rsplit('@').next().unwrap_or_default()),
+        Found::Nothing => (None, ""),
+    };
+    let zone = cx.service().zone_of_link(token, domain)?;
+    let screen = ui::ZONE.sync_scope(zone, || screen(&cx, found, fate));
+    screen.site(cx.service().site_of_link(token)?).ok()
+}
+
+fn screen(cx: &Context, found: Found<Link>, fate: Option<Fate>) -> Screen {
+    match found {
         Found::Quarantined(link) => {
             let body = html! {
-                (card(&cx, &link.item))
+                (card(cx, &link.item))
                 @if link.may_log_in { p { a href="/login/link" { "Log in" } " to see all your quarantined mail." } }
             };
             Screen::new(title(&link.item), body).narrow()
@@ -33,9 +47,10 @@ async fn show(cx: Context) -> PageResult {
         Found::Decided(decision) => {
             let can_unblock = cx.service().link_can_unblock(cx.param("token"), cx.client());
             outcome(
+                cx,
                 &decision,
-                cx.service().fate_of_link(cx.param("token"), &decision).await?,
-                html! { @if can_unblock { (unblock_form(&cx)) } p.muted { "You can close this page." } },
+                fate,
+                html! { @if can_unblock { (unblock_form(cx)) } p.muted { "You can close this page." } },
             )
         }
         Found::Nothing => {
@@ -45,8 +60,7 @@ async fn show(cx: Context) -> PageResult {
             };
             Screen::new("This link no longer works", ui::card("", body)).narrow()
         }
-    };
-    screen.site(cx.service().site_of_link(cx.param("token"))?).ok()
+    }
 }
 
 async fn act(cx: Context) -> PageResult {

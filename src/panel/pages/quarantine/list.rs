@@ -167,7 +167,7 @@ fn messages(cx: &Context, caller: &Caller, items: &[QuarantineItem]) -> Markup {
             div {
                 p { strong { a href=(realm::path(cx, &format!("quarantine/{}", item.id))) { (subject(item)) } } }
                 p { (sender(item)) }
-                @if let Some(reply) = &item.reply { p.small.muted { (reply) } }
+                @if let Some(reply) = &item.reply { p.small.muted { @if cx.is_for_administrator() { (reply) } @else { (ui::without_codes(reply)) } } }
             }
         } };
         let action = match item.recover {

@@ -17,7 +17,7 @@ use crate::realm;
 
 /// The confirmation of a request.
 pub(super) const ASKED: &str =
-    "We have requested its release. It arrives in the mailbox once somebody agrees.";
+    "We have requested its release, and write to you once somebody has decided.";
 
 /// The confirmation that a block was taken back.
 pub(super) const UNBLOCKED: &str = "The sender is no longer blocked. The message stays deleted.";
@@ -110,7 +110,7 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
         h2.subject { (subject(item)) }
         p { (class_badge(item.class)) " " (item.warning.filter(|_| !item.class.is_dangerous() && !is_rejected).unwrap_or(reason(item.class))) }
         (ui::facts(vec![("From", from), ("To", html! { bdi { (item.to) } })]))
-        @if let Some(reply) = &item.reply { p { "The reason: " code { (reply) } } }
+        @if let Some(reply) = &item.reply { p { "The reason: " (cx.smtp_reply(reply)) } }
         @if item.unchecked.is_some() && !item.class.is_dangerous() {
             (ui::callout(Tone::Warn, html! { "Our scanners could not check all of it. Take care with its attachments and links." }))
         }
@@ -159,7 +159,7 @@ pub(super) fn posted_choice(cx: &Context) -> Result<Option<Choice>, Failure> {
 }
 
 /// Returns the page of a message about which somebody has decided. A released one has a `fate`.
-pub(super) fn outcome(decision: &Decision, fate: Option<Fate>, next_step: Markup) -> Screen {
+pub(super) fn outcome(cx: &Context, decision: &Decision, fate: Option<Fate>, next_step: Markup) -> Screen {
     let (title, sequel, reply) = match (decision.act, &fate) {
         (QuarantineAct::Return, _) => {
             ("Returned", "Its sender gets a notice with your server's reply.", None)
@@ -190,7 +190,7 @@ pub(super) fn outcome(decision: &Decision, fate: Option<Fate>, next_step: Markup
     let body = html! {
         p { "This message was " (participle(decision)) " " (ui::ago(decision.at.0)) " by " bdi { (decision.by) } "." }
         p { (sequel) }
-        @if let Some(reply) = reply { p { "The last attempt: " code { (reply) } } }
+        @if let Some(reply) = reply { p { "The last attempt: " (cx.smtp_reply(reply)) } }
         (next_step)
     };
     let screen = Screen::new(title, ui::card("", body)).narrow();
@@ -234,6 +234,7 @@ async fn show(cx: Context) -> PageResult {
             let can_unblock = cx.caller()?.can_unblock(cx.param("customer"), &decision);
             let fate = cx.caller()?.fate(cx.param("customer"), cx.param("item"), &decision).await;
             return outcome(
+                &cx,
                 &decision,
                 fate,
                 html! { @if can_unblock { (unblock_form(&cx)) } (ui::actions(back)) },

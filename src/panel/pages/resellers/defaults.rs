@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::pages::domains::choices_of;
 use crate::pages::filter::senders::{failure, posted_senders};
-use crate::pages::filter::fields::{HOURS, QUARANTINE_AT, REFUSE_AT, filled, posted, posted_hours};
+use crate::pages::filter::fields::{HOURS, QUARANTINE_AT, REFUSE_AT, filled, optional_hours, posted, posted_hours};
 use crate::pages::filter::senders::action;
 use crate::prelude::*;
 use crate::realm::path;
@@ -37,7 +37,7 @@ async fn show(cx: Context) -> PageResult {
         (form.input("quarantine_at", QUARANTINE_AT).optional().decimal().hint("Usually 7. A lower score quarantines more."))
         (form.input("refuse_at", REFUSE_AT).optional().decimal().hint("Usually 15. The sender gets a bounce."))
         (form.input("quarantine_days", "Days until quarantined mail is erased").optional().numeric().hint("15 to 90. It never shortens a domain's time, which would erase mail."))
-        (form.input("digest_hours", HOURS).optional().hint("Such as `8, 12, 16`, or `none`, in each domain's time zone. Usually 8."))
+        (form.select("digest_hours", HOURS, &optional_hours("No default", reseller.defaults.digest_hours.as_deref())).hint("In each domain's time zone."))
         (select("viruses", "Mail with a virus"))
         (select("if_away", "While a scanner is down"))
         @if may_change(&cx) { (ui::actions(ui::submit("Save"))) }

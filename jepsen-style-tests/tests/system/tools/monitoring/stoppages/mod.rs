@@ -63,7 +63,7 @@ stoppages! {
     destination_down: Stoppage {
         inflict: |world| world.clinic.block(&[1, 2, 3]),
         heal: |world| world.clinic.block(&[]),
-        lights: UNREACHABLE,
+        lights: Lights { cluster_page: GREEN.cluster_page, ..UNREACHABLE },
         status_says: "clinic.example",
         drill_says: BROKEN,
     },
@@ -74,6 +74,7 @@ stoppages! {
             alerts: "DestinationDown ServerRefuses",
             domain_state: "refusing",
             domain_page: "Server refuses us",
+            cluster_page: GREEN.cluster_page,
             ..WAITING
         },
         status_says: "clinic.example",
