@@ -22,7 +22,7 @@ const QUEUE_BOUNDS_S: [f64; 11] =
 
 /// The label of a refusal, by reply code and enhanced status. The first matching row counts; an
 /// empty list or status matches all.
-const REFUSAL_REASONS: [(&str, &[u16], &str); 18] = [
+const REFUSAL_REASONS: [(&str, &[u16], &str); 19] = [
     ("unknown_mailbox", &[], "5.1.1"),
     ("relay_denied", &[550], "5.7.1"),
     ("block_list", &[554], "5.7.1"),
@@ -30,6 +30,7 @@ const REFUSAL_REASONS: [(&str, &[u16], &str); 18] = [
     ("suspended", &[450], "4.2.1"),
     ("filter_away", &[451], "4.7.1"),
     ("unverified", &[451], "4.4.3"),
+    ("tls_partner", &[451], "4.7.10"),
     ("unavailable", &[451], ""),
     ("no_room", &[], "4.3.1"),
     ("out_of_service", &[], "4.3.2"),

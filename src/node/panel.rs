@@ -39,7 +39,10 @@ impl PanelSettings {
             site: Site {
                 url: config.panel_url().unwrap_or_default(),
                 name: Some(config.panel.name.trim()).filter(|it| !it.is_empty()).unwrap_or(PRODUCT).into(),
-                support: Some(config.panel.support.trim()).filter(|it| !it.is_empty()).unwrap_or(&config.smtp.postmaster).into(),
+                support: Some(config.panel.support.trim())
+                    .filter(|it| !it.is_empty())
+                    .unwrap_or(&config.smtp.postmaster)
+                    .into(),
                 reseller: None,
             },
             logo: Some(&*config.panel.logo)

@@ -95,9 +95,15 @@ const DOMAIN: [Group; 5] = [
             ("Test mail", "/test-mail", RouteView),
         ],
     ),
-    ("Filter", &[("Spam and viruses", "/filter", FilterView), ("Allow and block", "/senders", SendersChange)]),
+    (
+        "Filter",
+        &[("Spam and viruses", "/filter", FilterView), ("Allow and block", "/senders", SendersChange)],
+    ),
     ("Outgoing mail", &[("Outgoing mail", "/sending", SendingView)]),
-    ("Domain settings", &[("General", "/settings", DomainChange)]),
+    (
+        "Domain settings",
+        &[("General", "/settings", DomainChange), ("TLS partners", "/tls-partners", DomainChange)],
+    ),
 ];
 
 #[derive(Clone)]

@@ -232,7 +232,8 @@ pub fn without_codes(reply: &str) -> String {
         let parts = Vec::from_iter(word.trim_matches(['(', ')', '#', '[', ']', ':']).split('.'));
         matches!(parts[..], ["2" | "4" | "5", a, b] if [a, b].iter().all(|it| it.len() <= 3 && it.parse::<u16>().is_ok()))
     };
-    let is_code = |word: &str| word.len() == 3 && word.starts_with(['2', '4', '5']) && word.parse::<u16>().is_ok();
+    let is_code =
+        |word: &str| word.len() == 3 && word.starts_with(['2', '4', '5']) && word.parse::<u16>().is_ok();
     let mut kept = Vec::<&str>::new();
     for word in reply.split_whitespace() {
         let (code, rest) = word.split_once('-').unwrap_or((word, ""));

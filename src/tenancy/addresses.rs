@@ -153,7 +153,12 @@ pub fn count_people(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<u
 /// Counts the further addresses in the list that a domain follows.
 pub fn count_further(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<usize> {
     let Some(list) = view.queue().list_for(&owner.domain) else { return Ok(0) };
-    Ok(Stored::read(view, &place::followed(view, owner)).links()?.aliases_in(list).values().map(Vec::len).sum())
+    Ok(Stored::read(view, &place::followed(view, owner))
+        .links()?
+        .aliases_in(list)
+        .values()
+        .map(Vec::len)
+        .sum())
 }
 
 /// Sorts the names of `main` into those that are the same person's in a domain's own list, and the others.

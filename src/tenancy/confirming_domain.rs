@@ -72,6 +72,9 @@ pub fn follow_removal(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult
 pub fn warning(view: &View<'_>, claim: &Domain) -> ServiceResult<Option<String>> {
     let is_it = of(view, &claim.customer)?.is_some_and(|it| it.name == claim.name);
     Ok((is_it && view.names(&Domain::prefix(&claim.customer)).len() > 1).then(|| {
-        format!("No DNS record can confirm an account without {}, until support names another domain.", claim.name)
+        format!(
+            "No DNS record can confirm an account without {}, until support names another domain.",
+            claim.name
+        )
     }))
 }

@@ -105,7 +105,11 @@ impl Measure {
     pub fn of_refusal(reason: &str) -> Measure {
         match Measure::REFUSALS.iter().find(|(_, word)| *word == reason) {
             Some((measure, _)) => *measure,
-            None if matches!(reason, "filter_away" | "no_room" | "out_of_service" | "suspended") => {
+            None if matches!(
+                reason,
+                "filter_away" | "no_room" | "out_of_service" | "suspended" | "tls_partner"
+            ) =>
+            {
                 Measure::PutOff
             }
             None => Measure::RefusedOtherwise,

@@ -237,7 +237,8 @@ impl Flow {
     /// of the domains fail, at several customers, which suggests a cause on our side.
     pub fn concerns_operators(&self) -> bool {
         let failing: u64 = self.failing_customers.values().sum();
-        self.domains_needing_attention > failing || self.failing_customers.len() > 1 && 5 * failing > self.domain_count
+        self.domains_needing_attention > failing
+            || self.failing_customers.len() > 1 && 5 * failing > self.domain_count
     }
 
     /// True if mail waits for more than one customer's server, and no server that still works took any lately.

@@ -111,7 +111,13 @@ pub fn of(view: &View<'_>, customer: &CustomerId, reseller: &ResellerId) -> Serv
         add(LeftoverKind::Contact, address, address, makers.get(address), is_by_unmarked_staff);
     }
     if let Some(it) = webhook {
-        add(LeftoverKind::Webhook, WEBHOOK, &contacts::origin(&it.url), makers.get(WEBHOOK), is_by_unmarked_staff);
+        add(
+            LeftoverKind::Webhook,
+            WEBHOOK,
+            &contacts::origin(&it.url),
+            makers.get(WEBHOOK),
+            is_by_unmarked_staff,
+        );
     }
     for it in view.all(&Directory::prefix(customer))? {
         add(LeftoverKind::Directory, it.id.as_str(), &it.name, it.maker.as_ref(), false);

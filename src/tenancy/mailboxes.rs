@@ -330,7 +330,9 @@ fn with_aliases(
 ) -> ServiceResult<mailbox_list::ImportedList> {
     let invalid = |text: String| ServiceError::invalid("aliases", text);
     let read = |typed: &String| match name_in(typed, domain) {
-        Ok(name) if name.is_empty() => Err(invalid("The catch-all belongs to nobody. Put it in `addresses`.".into())),
+        Ok(name) if name.is_empty() => {
+            Err(invalid("The catch-all belongs to nobody. Put it in `addresses`.".into()))
+        }
         name => name.map_err(|error| invalid(sentence(&error.to_string()))),
     };
     let mut claimed = BTreeSet::new();
@@ -339,15 +341,22 @@ fn with_aliases(
         let name = read(main)?;
         if !given.names.contains(&name) {
             let listed = if is_listed(&name) { ", although the list has it" } else { "" };
-            return Err(invalid(format!("{} is not in `addresses`{listed}. Add it there.", address(&name, domain))));
+            return Err(invalid(format!(
+                "{} is not in `addresses`{listed}. Add it there.",
+                address(&name, domain)
+            )));
         }
         if further.len() > ALIASES_MAX {
             return Err(invalid(format!("A mailbox has at most {ALIASES_MAX} further addresses.")));
         }
-        let names = [Ok(name)].into_iter().chain(further.iter().map(read)).collect::<ServiceResult<Vec<_>>>()?;
+        let names =
+            [Ok(name)].into_iter().chain(further.iter().map(read)).collect::<ServiceResult<Vec<_>>>()?;
         let Some(person) = Addressee::new(names.into_iter(), false) else { continue };
         if let Some(twice) = person.names().find(|it| !claimed.insert((*it).clone())) {
-            return Err(invalid(format!("{} belongs to two mailboxes. Name it once.", address(twice, domain))));
+            return Err(invalid(format!(
+                "{} belongs to two mailboxes. Name it once.",
+                address(twice, domain)
+            )));
         }
         further_names.extend(person.aliases.iter().cloned());
         given.addressees.push(person);

@@ -22,7 +22,8 @@ pub struct Maker {
 impl Maker {
     /// Describes a caller who makes something for `customer`.
     pub fn of(view: &View<'_>, caller: &Principal, customer: &Customer) -> ServiceResult<Maker> {
-        let account = caller.person.as_ref().filter(|it| it.realm.customer().is_some() && caller.withheld.is_some());
+        let account =
+            caller.person.as_ref().filter(|it| it.realm.customer().is_some() && caller.withheld.is_some());
         let mut reseller = caller.reseller.clone();
         if let Some((account, present)) = account.zip(customer.reseller_id())
             && let Some(person) = view.get(&account.key())?

@@ -29,7 +29,8 @@ use super::view::View;
 
 const UNCONFIRMED: &str = "Our staff or your reseller set up this account's login, so your organization must confirm \
                            the account first. An administrator does that under People.";
-const NO_SUPPORT: &str = "The customer has not allowed support to see this. Its administrator can do so under Settings.";
+const NO_SUPPORT: &str =
+    "The customer has not allowed support to see this. Its administrator can do so under Settings.";
 
 /// The verified proof of a caller's identity.
 #[derive(Clone, Debug)]

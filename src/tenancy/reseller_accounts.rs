@@ -43,7 +43,11 @@ fn has_resellers_address(view: &View<'_>, person: &Person, reseller: &ResellerId
     person.had_resellers_address || view.has(&key)
 }
 
-fn first_administrator(view: &View<'_>, realm: &Realm, reseller: &ResellerId) -> ServiceResult<Option<Person>> {
+fn first_administrator(
+    view: &View<'_>,
+    realm: &Realm,
+    reseller: &ResellerId,
+) -> ServiceResult<Option<Person>> {
     let mut people = view.all(&Person::prefix(realm))?;
     if people.iter().any(is_owner) {
         return Ok(None);
@@ -85,7 +89,8 @@ pub fn require_other_owner(tx: &mut Transaction<'_>, person: &Person) -> Service
     }
     let people = Person::prefix(&person.realm);
     tx.guard(&people);
-    let replaces = |it: &Person| it.id != person.id && is_owner(it) && (it.is_active() || !person.is_active());
+    let replaces =
+        |it: &Person| it.id != person.id && is_owner(it) && (it.is_active() || !person.is_active());
     if tx.all(&people)?.iter().any(replaces) {
         return Ok(());
     }

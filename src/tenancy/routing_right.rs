@@ -58,7 +58,10 @@ fn account(caller: &Principal) -> Option<PersonId> {
 }
 
 fn setup<'a>(caller: &Principal, claim: &'a Domain) -> Option<&'a Setup> {
-    claim.setup.as_ref().filter(|it| claim.proven_at.is_some() && it.by == caller.employer() && it.account == account(caller))
+    claim
+        .setup
+        .as_ref()
+        .filter(|it| claim.proven_at.is_some() && it.by == caller.employer() && it.account == account(caller))
 }
 
 /// True if the caller would set the domain's first destination.

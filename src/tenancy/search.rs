@@ -44,7 +44,9 @@ impl Words {
     /// Reads a search.
     pub fn of(typed: &str) -> Words {
         // A word of nothing but such signs is meant as it is.
-        let bare = |word: &str| Some(word.trim_matches(AROUND)).filter(|it| !it.is_empty()).unwrap_or(word).to_owned();
+        let bare = |word: &str| {
+            Some(word.trim_matches(AROUND)).filter(|it| !it.is_empty()).unwrap_or(word).to_owned()
+        };
         Words(normal(typed).split_whitespace().take(WORDS_MAX).map(bare).collect())
     }
 
@@ -55,9 +57,11 @@ impl Words {
 
     /// The same for a text that is in normal form already. `@example.org` also finds that domain by itself.
     pub fn are_in_normal(&self, text: &str) -> bool {
-        let begins_domain = |start: &str| text.split_whitespace().any(|it| it.starts_with(start) && !it.contains('@'));
+        let begins_domain =
+            |start: &str| text.split_whitespace().any(|it| it.starts_with(start) && !it.contains('@'));
         self.0.iter().all(|word| {
-            text.contains(word) || word.strip_prefix('@').is_some_and(|it| !it.is_empty() && begins_domain(it))
+            text.contains(word)
+                || word.strip_prefix('@').is_some_and(|it| !it.is_empty() && begins_domain(it))
         })
     }
 }

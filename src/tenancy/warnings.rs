@@ -241,6 +241,10 @@ pub fn of_new_alias(view: &View<'_>, owner: &QuarantineOwner, main: &str) -> Ser
         (has_list || earlier > 0, shared),
         (own.require_sender_tls && !new.require_sender_tls, "Senders no longer have to use TLS.".into()),
         (
+            own.tls_partners.iter().any(|it| new.tls_partners.covering(it).is_none()),
+            format!("Only the TLS partners of {} count, so other mail may travel unencrypted.", main.domain),
+        ),
+        (
             (own.tls, own.tls_min, &own.pins) != (new.tls, new.tls_min, &new.pins),
             format!(
                 "TLS toward your server changes from \"{}\" to that of {}, \"{}\".",

@@ -208,11 +208,12 @@ impl Caller {
                 entry.without_envelopes()
             };
             let text = || {
-                let [domain, subject] = [&entry.domain, &entry.subject].map(|it| it.as_deref().unwrap_or_default());
+                let [domain, subject] =
+                    [&entry.domain, &entry.subject].map(|it| it.as_deref().unwrap_or_default());
                 [&entry.actor.name, &entry.text, domain, subject, &in_page_words(&entry.text)].join("\n")
             };
-            let is_shown = (is_own || (!scope.only_own && in_domains))
-                && (query.q.is_none() || matches(&text()));
+            let is_shown =
+                (is_own || (!scope.only_own && in_domains)) && (query.q.is_none() || matches(&text()));
             is_shown.then_some(entry)
         })?;
         // Customers learn which member of staff acted, but not from where.

@@ -282,7 +282,10 @@ fn explain(why: &NotAccepting) -> &str {
 }
 
 fn waiting_finding(flow: &Flow) -> Option<String> {
-    let troubled = flow.domains.iter().filter(|it| it.needs_attention && (flow.concerns_operators() || flow.is_stalled()));
+    let troubled = flow
+        .domains
+        .iter()
+        .filter(|it| it.needs_attention && (flow.concerns_operators() || flow.is_stalled()));
     let first = troubled.min_by_key(|it| it.at_fault().is_some())?;
     Some(match flow.domains_needing_attention - 1 {
         0 => format!("Mail waits for {}. {}.", first.domain, first.reason.label()),

@@ -31,9 +31,11 @@ use super::caller::Caller;
 pub(super) fn dns_refusal(view: &View<'_>, person: &Person) -> ServiceResult<Option<&'static str>> {
     const LOST: &str = "The organization no longer has the domain that confirms its accounts. Ask a confirmed \
                         administrator, or ask support to name another domain.";
-    let Some(customer) = person.realm.customer().filter(|_| person.withheld.is_some()) else { return Ok(None) };
-    let is_lost =
-        confirming_domain::of(view, customer)?.is_some() && confirming_domain::in_force(view, customer)?.is_none();
+    let Some(customer) = person.realm.customer().filter(|_| person.withheld.is_some()) else {
+        return Ok(None);
+    };
+    let is_lost = confirming_domain::of(view, customer)?.is_some()
+        && confirming_domain::in_force(view, customer)?.is_none();
     Ok(reseller_accounts::dns_refusal(view, person)?.or(is_lost.then_some(LOST)))
 }
 

@@ -136,10 +136,12 @@ impl Caller {
         let CurrentList { access, list, .. } =
             self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesView))?;
         self.look(access.event("Exported the mailboxes")).await?;
-        let aliases = if let Some(list) = &list { self.aliases(&access, list).await? } else { Aliases::new() };
+        let aliases =
+            if let Some(list) = &list { self.aliases(&access, list).await? } else { Aliases::new() };
         in_background(move || {
             let further = BTreeSet::from_iter(aliases.values().flatten().map(String::as_str));
-            let names = list.iter().flat_map(|list| list.sorted_names(None)).filter(|it| !further.contains(it));
+            let names =
+                list.iter().flat_map(|list| list.sorted_names(None)).filter(|it| !further.contains(it));
             export::csv(names, &aliases, &access.domain.name)
         })
         .await
@@ -214,7 +216,8 @@ impl Caller {
             });
             tx.delete(&LastChange::key(&access.domain));
             if let Some(setup) = access.domain.setup.clone() {
-                Domain { setup: Some(Setup { had_list: true, ..setup }), ..access.domain.clone() }.save(tx)?;
+                Domain { setup: Some(Setup { had_list: true, ..setup }), ..access.domain.clone() }
+                    .save(tx)?;
             }
             self.record(
                 tx,
@@ -305,11 +308,14 @@ impl Caller {
             let links_new_name = added.iter().any(|name| linked.contains(name));
             let names = planned.names().clone();
             let description = Description::Source { addressees, names, is_whole };
-            let (regrouping, stored) = self.service.plan_regrouping(&owner, description, [added, removed]).await?;
+            let (regrouping, stored) =
+                self.service.plan_regrouping(&owner, description, [added, removed]).await?;
             let DomainAccess { customer, domain } = &current.access;
             // An export that comes back changes nobody's addresses.
-            let is_same = !links_new_name && in_background(move || stored.links()).await??.by_name == regrouping.links.by_name;
-            if !is_same && !self.service.view(|view| routing_right::is_first_list(view, &self.principal, domain))
+            let is_same = !links_new_name
+                && in_background(move || stored.links()).await??.by_name == regrouping.links.by_name;
+            if !is_same
+                && !self.service.view(|view| routing_right::is_first_list(view, &self.principal, domain))
             {
                 self.read(|view| self.require_may_route(view, customer))?;
             }
@@ -437,7 +443,8 @@ impl MailboxPage {
         let is_row = |name: &&str| match rows {
             Rows::Addresses => matches(name),
             Rows::Mailboxes => {
-                !further.contains(name) && (matches(name) || aliases.get(*name).into_iter().flatten().any(|it| matches(it)))
+                !further.contains(name)
+                    && (matches(name) || aliases.get(*name).into_iter().flatten().any(|it| matches(it)))
             }
         };
         let after = after.map(|position| position.strip_suffix('@').unwrap_or(position));

@@ -23,6 +23,7 @@
 //! | `sso/` | single sign-on |
 //! | `domain_status` | a domain's status for one caller |
 //! | `route`, `route_check`, `test_mail` | a domain's route and its check; a real test mail |
+//! | `tls_partners` | whom it would affect to require TLS with a partner |
 //! | `filter/` | the filter's settings, users' rights, sender lists, reports |
 //! | `quarantine/` | lists, acts, links and digests |
 //! | `sending/` | outgoing mail: DKIM keys, DNS checks, credentials, limits, suspensions |
@@ -84,6 +85,7 @@ pub mod sending_offer;
 pub mod sso;
 pub mod start;
 pub mod test_mail;
+pub mod tls_partners;
 pub mod usage;
 pub mod waiting;
 pub mod waiting_reader;

@@ -25,12 +25,12 @@ use holdfast_tenancy::domain::Domain;
 use holdfast_tenancy::domain_status::DomainStatus;
 pub use holdfast_tenancy::domain_status::HELD;
 use holdfast_tenancy::filter::place::{self, quarantine_owner_of};
-use holdfast_tenancy::{redirection, routing_right};
 use holdfast_tenancy::route::{last_check, own_route, route_version};
 use holdfast_tenancy::{
     DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, alias, pasted,
     route_host,
 };
+use holdfast_tenancy::{redirection, routing_right};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -247,7 +247,11 @@ impl Caller {
 
     /// Refuses a change of where mail goes, or of whose it is, that needs the customer's consent and lacks it.
     pub(super) fn require_may_route(&self, view: &View<'_>, customer: &Customer) -> ServiceResult<()> {
-        if self.routing_needs_consent() { routing_right::require(view, &self.principal, customer) } else { Ok(()) }
+        if self.routing_needs_consent() {
+            routing_right::require(view, &self.principal, customer)
+        } else {
+            Ok(())
+        }
     }
 
     /// The same for a domain's destination. Returns true if it is the first, which needs no consent.

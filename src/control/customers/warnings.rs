@@ -69,10 +69,7 @@ pub(super) fn of_assignment(view: &View<'_>, access: &DomainAccess) -> ServiceRe
 }
 
 /// Returns the warnings of a domain's removal.
-pub(super) fn of_removal(
-    view: &View<'_>,
-    access: &DomainAccess,
-) -> ServiceResult<Vec<String>> {
+pub(super) fn of_removal(view: &View<'_>, access: &DomainAccess) -> ServiceResult<Vec<String>> {
     if !access.is_owner() {
         return Ok(Vec::new());
     }
@@ -101,9 +98,7 @@ impl Caller {
         let warnings = self.read(|view| {
             let access = |domain: &str, permission| self.principal.domain(view, customer, domain, permission);
             match change.event {
-                DomainEvent::Removal => {
-                    of_removal(view, &access(domain, Permission::DomainsManage)?)
-                }
+                DomainEvent::Removal => of_removal(view, &access(domain, Permission::DomainsManage)?),
                 DomainEvent::Assignment => {
                     let access = access(domain, Permission::CustomersManage)?;
                     self.require_may_assign().and_then(|()| of_assignment(view, &access))

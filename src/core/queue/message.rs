@@ -181,6 +181,8 @@ pub enum TlsRequest {
     Encrypted,
     /// Both `Required` and `Encrypted`.
     Strict,
+    /// The recipient is a TLS partner of the sender's domain. Delivery derives it, and no envelope has it.
+    Partner,
 }
 
 impl TlsRequest {

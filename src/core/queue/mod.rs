@@ -9,6 +9,7 @@
 //! | `command`, `answer` | the commands and their results |
 //! | `message`, `message_store`, `message_table` | one message; all of them; their place in memory or in rows |
 //! | `quarantine` | the filter's judgement, and the recipients that it keeps back |
+//! | `tls_partners` | the domains with which a domain exchanges mail only within TLS |
 //! | `rejections`, `rejected_index` | recipients that their server has rejected; those by domain |
 //! | `content` | the bytes that leave: prefix and pieces |
 //! | `outgoing` | the mark and the limits of mail that customers send |
@@ -92,6 +93,7 @@ pub mod tables;
 #[cfg(test)]
 mod tag_tests;
 pub mod tagged;
+pub mod tls_partners;
 mod trace_ids;
 
 pub use changes::Change;

@@ -12,6 +12,7 @@ use super::quarantine::options::{Days, IfAway, Profile, QuarantineAt, RefuseAt, 
 use super::quarantine::protection::{BannedExtensions, Treatment};
 use super::route_options::{AddressFamily, Protocol, RouteLimits, TlsMin, TlsPolicy};
 use super::tagged::{Tag, Tags};
+use super::tls_partners::TlsPartners;
 
 /// The tag of `filter`. Members that know it also know [`DmarcAction::Quarantine`].
 pub const FILTER_TAG: Tag = Tag(16);
@@ -105,6 +106,9 @@ settings! {
         /// Lets a customer's people read the domain's waiting mail in the panel. Staff and resellers
         /// never can.
         34 read_waiting: bool => Some("Read waiting mail"),
+        /// The domains whose mail is always encrypted, with their subdomains. Their plaintext is deferred,
+        /// and this domain's mail to them waits for TLS with a valid certificate.
+        35 tls_partners: TlsPartners => Some("TLS partners"),
     }
 }
 

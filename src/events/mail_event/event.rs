@@ -67,6 +67,8 @@ pub enum MailEvent<'a> {
     Outgoing { id: MessageId, customer: &'a str, credential: &'a str, key: &'a str },
     /// A message got the signature of an operator's domain. `key` is the key's DNS name.
     Signed { id: MessageId, key: &'a str },
+    /// A message comes from this TLS partner, or goes to it.
+    TlsPartner { id: MessageId, domain: &'a str },
     /// A message entered the queue, or an attempt took it up.
     Active { id: MessageId, sender: Address<'a>, size_bytes: u64, recipient_count: usize },
     /// A message is synced on `nodes`, at log index `index`. Their labels are joined by `+`.
@@ -173,6 +175,7 @@ impl<'a> MailEvent<'a> {
             | Self::Checked { .. }
             | Self::Judged { .. }
             | Self::Signed { .. }
+            | Self::TlsPartner { .. }
             | Self::Outgoing { .. } => Service::Cleanup,
             Self::Active { .. }
             | Self::OperatorAct { .. }
@@ -281,6 +284,7 @@ impl<'a> MailEvent<'a> {
             | Self::LeftQuarantine { id, .. }
             | Self::Outgoing { id, .. }
             | Self::Signed { id, .. }
+            | Self::TlsPartner { id, .. }
             | Self::Active { id, .. }
             | Self::Durable { id, .. }
             | Self::Acknowledged { id, .. }

@@ -68,6 +68,7 @@ kinds! {
     Checked = b'V',
     Outgoing = b'Y',
     Signed = b's',
+    TlsPartner = b'p',
     Judged = b'j',
     LeftQuarantine = b'q',
     RefusedRecipient = b'r',
@@ -106,6 +107,7 @@ pub(super) enum Key {
     Dkim = b'K',
     /// The DNS name of the key with which we signed.
     Signed = b'G',
+    Partner = b'P',
     Dmarc = b'M',
     Dsn = b'q',
     /// Present if the lifetime decided an attempt.
@@ -156,6 +158,7 @@ impl Key {
             Key::Took => "took",
             Key::Dkim => "dkim",
             Key::Signed => "signed",
+            Key::Partner => "partner",
             Key::Credential => "credential",
             Key::Customer => "customer",
             Key::Dmarc => "dmarc",

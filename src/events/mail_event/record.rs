@@ -164,6 +164,7 @@ fn event<'a>(id: MessageId, kind: Kind, fields: &Fields<'a>) -> Option<MailEvent
             key: fields.get(Key::Signed)?,
         },
         Kind::Signed => MailEvent::Signed { id, key: fields.get(Key::Signed)? },
+        Kind::TlsPartner => MailEvent::TlsPartner { id, domain: fields.get(Key::Partner)? },
         Kind::Checked => MailEvent::Checked {
             id,
             spf: fields.get(Key::Spf)?,

@@ -71,6 +71,9 @@ impl<'a> Writer<'a> {
                 (self.outgoing(customer, credential, key), Some(Kind::Outgoing))
             }
             MailEvent::Signed { key, .. } => (self.signed(key), Some(Kind::Signed)),
+            MailEvent::TlsPartner { domain, .. } => {
+                (self.field("TLS partner=", Key::Partner, Word(domain)), Some(Kind::TlsPartner))
+            }
             MailEvent::Checked { spf, dkim, dmarc, author, .. } => {
                 (self.checked([spf, dkim, dmarc], author), Some(Kind::Checked))
             }

@@ -141,6 +141,7 @@ fn later_examples() -> Vec<MailEvent<'static>> {
         Checked { id, spf: "softfail", dkim: "pass", dmarc: "pass", author: "o.example" },
         Outgoing { id, customer: "c1", credential: "d2", key: "s._domainkey.o.example" },
         Signed { id, key: "s._domainkey.o.example" },
+        TlsPartner { id, domain: "lab.example" },
         Judged {
             id,
             result: super::values::FilterResult {

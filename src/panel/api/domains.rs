@@ -1,6 +1,7 @@
 //! API operations for domains.
 
 use holdfast_control::customers::domains::{DomainInfo, DomainUpdate};
+use holdfast_control::customers::tls_partners::{PartnersPreview, PartnersToPreview};
 use holdfast_control::customers::warnings::DomainChange;
 use holdfast_tenancy::{Page, PageRequest, Permission, Versioned};
 use schemars::JsonSchema;
@@ -47,6 +48,10 @@ pub(super) fn routes(routes: &mut Routes) {
     );
     routes.get(&format!("{one}/warnings"), "Preview an event of a domain", warnings).describe(
         "Changes nothing. Tells what a removal, an assignment or a change of `alias_of` would erase or weaken.",
+    );
+    routes.post(&format!("{one}/tls-partners/preview"), "Preview TLS partners", preview_partners).describe(
+        "Changes nothing. Tries each domain's servers for a valid certificate, and names its senders that have not \
+         encrypted. Set the list as `tls_partners` of the domain.",
     );
     routes
         .post(&format!("{one}/proof"), "Prove a domain", prove)
@@ -95,4 +100,14 @@ async fn prove(cx: Context, (): (), (): ()) -> ApiResult<Tagged<DomainInfo>> {
 
 async fn assign(cx: Context, (): (), Json(terms): Json<Assignment>) -> ApiResult<Tagged<DomainInfo>> {
     tagged(cx.caller()?.assign_domain(cx.param("customer"), cx.param("domain"), terms.take_over).await?)
+}
+
+async fn preview_partners(
+    cx: Context,
+    (): (),
+    Json(wanted): Json<PartnersToPreview>,
+) -> ApiResult<Json<PartnersPreview>> {
+    Ok(Json(
+        cx.caller()?.preview_partners(cx.param("customer"), cx.param("domain"), &wanted.tls_partners).await?,
+    ))
 }

@@ -130,7 +130,8 @@ async fn same_holder(cx: Context, (): (), (): ()) -> Holder {
 }
 
 async fn list(cx: Context, request: PageRequest, (): ()) -> ApiResult<Tagged<MailboxPage>> {
-    let page = cx.caller()?.mailboxes(cx.param("customer"), cx.param("domain"), &request, Rows::Addresses).await?;
+    let page =
+        cx.caller()?.mailboxes(cx.param("customer"), cx.param("domain"), &request, Rows::Addresses).await?;
     Ok(Tagged(page.version, page.value))
 }
 

@@ -15,7 +15,7 @@ use crate::status;
 pub(super) const DOMAIN: &str = "/customers/{customer}/domains/{domain}";
 
 /// The named settings that have forms of their own.
-const SET_APART: [&str; 3] = ["recipient_check", "control_address", "alias_of"];
+const SET_APART: [&str; 4] = ["recipient_check", "control_address", "alias_of", "tls_partners"];
 /// The customers' words for named settings, whose own texts are for operators.
 const HINTS: [(&str, &str); 5] = [
     (

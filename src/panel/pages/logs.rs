@@ -137,7 +137,7 @@ fn row(cx: &Context, item: &LogItem) -> Vec<Markup> {
         p { @if item.put_off { (ui::badge(Tone::Warn, "Deferred")) } @else { (badge(item.outcome)) } }
         @if let Some(word) = &item.reason {
             p.small {
-                (Measure::of_refusal(word).label()) ". " @if item.put_off { "The sender was told to try again. " }
+                (if word == "tls_partner" { "Not encrypted, although from a TLS partner" } else { Measure::of_refusal(word).label() }) ". " @if item.put_off { "The sender was told to try again. " }
                 @if word == "unknown_mailbox" && may(cx, Permission::MailboxesChange) {
                     a href={ (domain_path(cx, item)) "/mailboxes" } { "Add the mailbox" }
                 }
@@ -206,6 +206,7 @@ fn step(cx: &Context, step: &LogStep, names_node: bool) -> Markup {
         "acknowledged" => ("Accepted", "info"),
         "deferred" => ("Deferred", "warn"),
         "note" if step.text.starts_with("sender checked") => ("Sender checked", "neutral"),
+        "note" if step.text.starts_with("TLS partner") => ("Encryption required", "neutral"),
         "judged" => ("Rated", "neutral"),
         "quarantined" => ("Quarantined", "warn"),
         "settled" => ("Finished", "neutral"),

@@ -142,7 +142,8 @@ fn addresses(cx: &Context, page: &MailboxPage, may_change: bool) -> Markup {
     if items.is_empty() {
         return ui::empty("No mailbox found", html! { "The search looks at the part before the @." });
     }
-    let may_remove = |it: &String| may_change && (page.directory.is_none() || page.always_accepted.contains(it));
+    let may_remove =
+        |it: &String| may_change && (page.directory.is_none() || page.always_accepted.contains(it));
     let list = html! {
         ul.addresses { @for address in items { li {
             @if address.starts_with('@') {
@@ -374,7 +375,9 @@ async fn confirm(cx: Context) -> PageResult {
 
 fn confirmation(plan: &MailboxPlan) -> String {
     match plan.before {
-        0 if plan.addressees.is_some() => format!("Added {} addresses. Start shows your next step.", ui::number(plan.after as u64)),
+        0 if plan.addressees.is_some() => {
+            format!("Added {} addresses. Start shows your next step.", ui::number(plan.after as u64))
+        }
         0 => format!("Added {}. Start shows your next step.", mailboxes(plan.after)),
         _ => format!("{}.", plan.summary()),
     }

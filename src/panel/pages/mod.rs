@@ -28,6 +28,7 @@ mod sending;
 mod sso;
 mod start;
 mod test_mail;
+mod tls_partners;
 mod usage;
 mod waiting;
 mod waiting_reader;
@@ -50,6 +51,7 @@ pub(super) fn routes(routes: &mut Routes) {
     start::routes(routes);
     route::routes(routes);
     test_mail::routes(routes);
+    tls_partners::routes(routes);
     mailboxes::routes(routes);
     holders::routes(routes);
     recipient_check::routes(routes);

@@ -1,8 +1,11 @@
 //! The envelope of a received message.
 
+use std::collections::BTreeSet;
+
 use holdfast_base::clock;
 use holdfast_base::config::OutboundTls;
 use holdfast_core::queue::message::{Envelope, Extensions, Recipient, SUBMITTED_TAG, Submitter, TlsRequest};
+use holdfast_tenancy::tls_partner;
 
 use super::client::Client;
 use super::content_checks::CheckedContent;
@@ -87,4 +90,27 @@ pub(super) fn note_for_keeping(
     let days = envelope.recipients.iter().zip(0..).filter_map(days_of).collect();
     envelope.extensions.tagged.quarantine_days = days;
     envelope.extensions.tagged.is_sender_verified = is_verified;
+}
+
+/// Lists the TLS partners whose rule a message has met on its way in, or must meet on its way out.
+pub(super) fn tls_partners(
+    context: &ListenerContext,
+    client: &Client,
+    transaction: &Transaction,
+    content: Option<&CheckedContent>,
+) -> BTreeSet<String> {
+    let queue = context.intake.queue();
+    let sender = &transaction.sender;
+    let partner = |to: &AcceptedRecipient| match to.right {
+        RelayRight::Route => {
+            client.tls.as_ref().and_then(|_| tls_partner::of_incoming(&queue, sender, to.mailbox.domain()))
+        }
+        _ => tls_partner::of_outgoing(
+            &queue,
+            sender,
+            content.and_then(CheckedContent::outgoing),
+            to.mailbox.domain(),
+        ),
+    };
+    transaction.recipients.iter().filter_map(partner).map(String::from).collect()
 }

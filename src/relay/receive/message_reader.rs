@@ -25,6 +25,7 @@ use holdfast_core::queue::message::MessageId;
 use holdfast_core::queue::outgoing::Outgoing;
 use holdfast_core::smtp::reply::Reply;
 use holdfast_core::smtp::{chunk, data};
+use holdfast_events::mail_event::MailEvent;
 use holdfast_filter::source::Source;
 use holdfast_tenancy::filter::senders::Remedy;
 use tokio::sync::OwnedSemaphorePermit;
@@ -36,7 +37,7 @@ use super::client::{Client, SessionResult};
 use super::content_checks::{CheckedContent, ContentChecks};
 use super::context::ListenerContext;
 use super::domain_signature;
-use super::envelope::{envelope, note_for_keeping};
+use super::envelope::{envelope, note_for_keeping, tls_partners};
 use super::filtering::{Filtered, Filtering};
 use super::framing::Framing;
 use super::intake::{AcceptOutcome, reply};
@@ -601,6 +602,9 @@ impl IncomingMessage {
         batch.sent_by(content.as_ref().and_then(CheckedContent::outgoing));
         add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, size);
         content.iter().for_each(|content| batch.add(&content.event(id)));
+        for domain in &tls_partners(context, client, &self.transaction, content.as_ref()) {
+            batch.add(&MailEvent::TlsPartner { id, domain });
+        }
         if let Some(filtered) = filtered {
             filtered.log(context, &mut batch, &self.transaction, (id, &header.message_id, size));
         }

@@ -39,6 +39,12 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
             let text = format!("<{}>: Must issue a STARTTLS command first", address_for_log(mailbox));
             Reply::new(530, "5.7.0", &text)
         }
+        // Cause: The sender's domain is a TLS partner of the recipient's. Remedy: Turn on STARTTLS in the
+        // client, which tries again, or take the domain out of `--tls-partners`.
+        RejectReason::PartnerUnencrypted => {
+            let text = format!("<{}>: Your domain is a TLS partner; use STARTTLS", address_for_log(mailbox));
+            Reply::new(451, "4.7.10", &text)
+        }
         // Cause: The route greylists, and the client is new. Remedy: The client retries. If that
         // keeps failing, add its address to `[smtp] exempt_networks`.
         RejectReason::Greylisted => Reply::new(

@@ -3,9 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::maker::Maker;
 use crate::import::attributes::ADDRESS_ATTRIBUTES;
 use crate::kind::Kind;
+use crate::maker::Maker;
 use crate::{CustomerId, DirectoryId, Key, Prefix, Timestamp, Transaction};
 
 /// Most directories of one customer.

@@ -65,8 +65,21 @@ pub(super) struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     pub(super) fn new(domain: &'a str, options: &'a ImportOptions) -> Reading<'a> {
-        let (list, place, explained, entry, foreign, completed, starred, missed, refused) = Default::default();
-        Reading { domain, options, list, place, explained, entry, foreign, completed, starred, missed, refused }
+        let (list, place, explained, entry, foreign, completed, starred, missed, refused) =
+            Default::default();
+        Reading {
+            domain,
+            options,
+            list,
+            place,
+            explained,
+            entry,
+            foreign,
+            completed,
+            starred,
+            missed,
+            refused,
+        }
     }
 
     pub(super) fn note(&mut self, text: String) {

@@ -450,7 +450,8 @@ fn no_line_is_stored_against_its_verdict() {
         assert_eq!(Vec::from_iter(list.names), ["ann"], "{file}");
         assert!(list.notes[0].contains("left out") && list.notes[0].contains("former@"), "{:?}", list.notes);
     }
-    let file = "ann@d.example,Block,550 Main Street\nbo@d.example,550 Main Street\nci@d.example, reject@d.example\n";
+    let file =
+        "ann@d.example,Block,550 Main Street\nbo@d.example,550 Main Street\nci@d.example, reject@d.example\n";
     assert!(["ann", "bo", "ci"].iter().all(|it| read(file).unwrap().names.contains(*it)));
     let error = read("former@d.example REJECT\n@d.example OK\n").unwrap_err().to_string();
     assert!(error.contains("refuses former@d.example"), "{error}");

@@ -41,7 +41,8 @@ impl Verdict {
             return Some(Verdict::Block);
         }
         let cells = line.split(|c: char| c.is_whitespace() || ",;|\"".contains(c));
-        let words = cells.map(|it| it.trim_matches(|c: char| !c.is_alphanumeric())).filter(|it| !it.is_empty());
+        let words =
+            cells.map(|it| it.trim_matches(|c: char| !c.is_alphanumeric())).filter(|it| !it.is_empty());
         let mut is_denied = false;
         for word in words.filter(|it| !it.contains(['@', '.'])) {
             match Verdict::of_word(word) {
@@ -64,7 +65,8 @@ fn after_key(line: &str) -> Option<&str> {
 /// True for an SMTP reply that refuses, such as `550 No such user` or `5.1.1 unknown`.
 fn is_reply(text: &str) -> bool {
     let Some((code, rest)) = text.split_once(' ') else { return false };
-    let has_form = matches!(code.as_bytes(), [b'4' | b'5', b'0'..=b'5', b'0'..=b'9'] | [b'4' | b'5', b'.', _, b'.', ..]);
+    let has_form =
+        matches!(code.as_bytes(), [b'4' | b'5', b'0'..=b'5', b'0'..=b'9'] | [b'4' | b'5', b'.', _, b'.', ..]);
     has_form && code.bytes().all(|it| it.is_ascii_digit() || it == b'.') && rest.contains(char::is_alphabetic)
 }
 

@@ -84,7 +84,10 @@ impl Contacts {
     /// Records `maker` for the addresses and the webhook that `old` lacks.
     pub fn note_maker(&mut self, old: &Contacts, maker: &Maker) {
         let addresses = self.addresses.iter().map(|it| (it.as_str(), old.addresses.contains(it)));
-        let webhook = self.webhook.iter().map(|it| (WEBHOOK, old.webhook.as_ref().is_some_and(|old| old.url == it.url)));
+        let webhook = self
+            .webhook
+            .iter()
+            .map(|it| (WEBHOOK, old.webhook.as_ref().is_some_and(|old| old.url == it.url)));
         let maker_of = |(name, is_old): (&str, bool)| {
             Some((name.to_owned(), if is_old { old.makers.get(name)? } else { maker }.clone()))
         };

@@ -79,12 +79,18 @@ impl Tour<'_> {
         let mut api = PanelClient { api_key: text_of(&page, "api-key")?, ..PanelClient::new(&panel) };
         let clinic = Box::pin(self.add_customer(&mut api, CUSTOMERS[0], None)).await?;
         Box::pin(self.add_customer(&mut api, CUSTOMERS[1], None)).await?;
-        let firm = api.api("POST", "/resellers", json!({ "name": "Example IT", "administrator": RESELLER })).await?;
+        let firm =
+            api.api("POST", "/resellers", json!({ "name": "Example IT", "administrator": RESELLER })).await?;
         Box::pin(self.add_customer(&mut api, CUSTOMERS[2], firm["id"].as_str())).await?;
         let reseller = Account::accept(&panel, RESELLER, text(&firm["link"])).await?;
         let customer = Account::accept(&panel, text(&clinic["administrator"]), text(&clinic["link"])).await?;
         let accounts = self
-            .serve_links([("superuser", superuser), ("support", support), ("reseller", reseller), ("customer", customer)])
+            .serve_links([
+                ("superuser", superuser),
+                ("support", support),
+                ("reseller", reseller),
+                ("customer", customer),
+            ])
             .await?;
         let filter = format!("/customers/{}/domains/{}/filter", text(&clinic["id"]), CUSTOMERS[0].1);
         let login = Box::pin(self.add_credential(&mut api, text(&clinic["id"]))).await?;

@@ -51,8 +51,7 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     let before = unmarked.get("/cluster").json()["mail"].take();
     send(&panel, &["a@aerospace.example", "b@aerospace.example", "c@aerospace.example"]);
     let root = &panel.superuser().browser;
-    page_with(root, "Mail flows", "a customer's own server, at aerospace.example")
-        .assert_text("GiB free");
+    page_with(root, "Mail flows", "a customer's own server, at aerospace.example").assert_text("GiB free");
     assert_eq!(unmarked.get("/cluster").json()["mail"], before);
     assert_eq!(unmarked.get(&format!("{}/traffic", claim.domain_path)).json(), before);
     let page = page_with(&support.browser, "Mail flows", "No drill yet");

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use holdfast_base::clock;
 use holdfast_core::queue::feature_level;
-use holdfast_tenancy::leftovers::remove_directory;
-use holdfast_tenancy::maker::Maker;
 use holdfast_tenancy::activity::Topic;
 use holdfast_tenancy::allowance::{Allowance, Renewal};
 use holdfast_tenancy::directory::feed::Feed;
@@ -13,6 +11,8 @@ use holdfast_tenancy::directory::runs::{RunRequest, Runs};
 use holdfast_tenancy::directory::settings::{
     DIRECTORIES_MAX, Directory, DirectoryKind, Graph, GraphKey, Ldap, Source,
 };
+use holdfast_tenancy::leftovers::remove_directory;
+use holdfast_tenancy::maker::Maker;
 use holdfast_tenancy::{
     CustomerId, DirectoryId, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Transaction,
     Version, Versioned, View,
@@ -60,7 +60,16 @@ fn blank(customer: CustomerId, kind: DirectoryKind) -> Directory {
     };
     let id = DirectoryId::from([0; _]);
     let changed_at = Default::default();
-    Directory { customer, id, name: kind.label().into(), revision: 0, changed_at, maker: None, runs_per_day: 24, source }
+    Directory {
+        customer,
+        id,
+        name: kind.label().into(),
+        revision: 0,
+        changed_at,
+        maker: None,
+        runs_per_day: 24,
+        source,
+    }
 }
 
 fn event(directory: &Directory, verb: &str) -> Event {

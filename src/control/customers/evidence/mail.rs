@@ -58,6 +58,7 @@ impl Facts<'_> {
             counts.iter().for_each(|(session, count)| sessions.add(&[&hop, session, count]));
         }
         let names = self.domains()?;
+        let mut partners = Cases::default();
         let mut inbound = 0;
         let mut outbound = 0;
         let mut filtered = 0;
@@ -72,6 +73,7 @@ impl Facts<'_> {
             outbound += u64::from(
                 !matches!(route.tls, TlsPolicy::None | TlsPolicy::Opportunistic) || !route.pins.is_empty(),
             );
+            route.tls_partners.iter().for_each(|partner| partners.add(&[name, &partner]));
             filtered += u64::from(route.filter);
             readable += u64::from(route.read_waiting);
             let quarantine = if route.filter && route.quarantine.0 {
@@ -90,6 +92,14 @@ impl Facts<'_> {
             ]);
         }
         it.answer("Domains' settings", Configured, format!("Of {}, TLS is required of senders for {inbound}, and on delivery for {outbound}. The content filter is on for {filtered}. The customer's own people can read the waiting mail of {readable}.", number(domains.total, "domain|domains")));
+        if partners.total > 0 {
+            let text = "Plaintext from these partners is deferred, and mail to them waits for TLS with a valid certificate";
+            it.answer(
+                "TLS partners",
+                Configured,
+                format!("{text}: {}.", number(partners.total, "rule|rules")),
+            );
+        }
         it.answer(
             "TLS between nodes",
             Configured,
@@ -115,6 +125,7 @@ impl Facts<'_> {
             ],
             domains,
         );
+        it.list("TLS partners", &["Domain", "Partner"], partners);
         it.list("Certificates", &["Node", "Setting", "Expires"], certificates);
         Ok(it)
     }

@@ -17,6 +17,7 @@ use holdfast_core::queue::MessageId;
 use holdfast_events::trace::listing::{Listed, Place, Wanted};
 use holdfast_events::trace::receipt::{Answer, Inquiry, Receipt};
 use holdfast_events::trace::refusal::Refusal;
+use holdfast_events::trace::rows::figures::NO_TLS;
 use holdfast_events::trace::scope::Scope;
 use holdfast_events::trace::search::Query;
 use holdfast_events::trace::statement::{Step, Time};
@@ -118,6 +119,9 @@ pub struct LogItem {
     /// For a refusal by the filter, the allowance that would prevent it.
     #[serde(skip)]
     pub remedy: Option<Remedy>,
+    /// True if the message is known to have reached us without TLS.
+    #[serde(skip)]
+    pub came_in_clear: bool,
 }
 
 /// A page of the log.
@@ -268,6 +272,7 @@ impl From<Refusal> for LogItem {
             reason: Some(reason),
             put_off,
             client: Some(client),
+            came_in_clear: false,
         }
     }
 }
@@ -301,6 +306,8 @@ fn items_of(story: Story, time: Time, wanted: &Wanted) -> Vec<LogItem> {
         recipients.filter(|to| query.as_ref().is_none_or(|query| query.matches_address(&to.address)));
     let is_mark = |step: &Step| matches!(step, Step::Note { text } if text.starts_with("outgoing,"));
     let is_outgoing = story.events.iter().any(|it| is_mark(&it.event.step));
+    let is_clear = |step: &Step| matches!(step, Step::Received { tls: Some(tls), .. } if tls == NO_TLS);
+    let came_in_clear = story.events.iter().any(|it| is_clear(&it.event.step));
     let item = |to: &RecipientStory| LogItem {
         direction: if is_outgoing { Direction::Outgoing } else { Direction::Incoming },
         id: Some(story.id.clone()),
@@ -315,6 +322,7 @@ fn items_of(story: Story, time: Time, wanted: &Wanted) -> Vec<LogItem> {
         reason: None,
         put_off: false,
         client: None,
+        came_in_clear,
     };
     recipients.map(item).collect()
 }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_base::config::network::Network;
 use holdfast_core::queue::quarantine::{ITEMS_MAX, ItemId, QuarantineAct};
-use holdfast_filter::reading::Heading;
 use holdfast_core::smtp::address::Mailbox;
+use holdfast_filter::reading::Heading;
 use holdfast_tenancy::Realm;
 use holdfast_tenancy::activity::ActivityKind;
 use holdfast_tenancy::allowance::{Allowance, Renewal};
@@ -293,19 +293,27 @@ impl Caller {
         item: &Item,
         act: QuarantineAct,
     ) -> ServiceResult<()> {
-        let Some(Request { at, by: Some(by) }) = tx.get(&Request::key(item.quarantine_owner(), item.id))? else {
+        let Some(Request { at, by: Some(by) }) = tx.get(&Request::key(item.quarantine_owner(), item.id))?
+        else {
             return Ok(());
         };
         let to = Mailbox::parse(&by).ok().filter(|_| by != self.principal.actor.name);
         let (subject, result) = match act {
-            QuarantineAct::Recover => ("The message that you asked for was released", "It is on its way to your mailbox."),
-            QuarantineAct::Return => ("The message that you asked for was returned", "It has gone back to its sender instead."),
+            QuarantineAct::Recover => {
+                ("The message that you asked for was released", "It is on its way to your mailbox.")
+            }
+            QuarantineAct::Return => {
+                ("The message that you asked for was returned", "It has gone back to its sender instead.")
+            }
             _ => (
                 "The message that you asked for was not released",
                 "Somebody who looks after your mail has deleted it instead. If you need it, ask your administrator, or the sender.",
             ),
         };
-        let text = format!("On {at} you requested the release of a message that had arrived on {}.\n\n{result}\n", item.received_at());
+        let text = format!(
+            "On {at} you requested the release of a message that had arrived on {}.\n\n{result}\n",
+            item.received_at()
+        );
         outbox::tell(tx, &Realm::Customer(customer.clone()), to.as_slice(), subject, &text)
     }
 

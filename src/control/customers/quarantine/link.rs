@@ -9,13 +9,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_core::queue::tables::mailboxes;
-use holdfast_tenancy::filter::digest_zone;
-use holdfast_tenancy::zone::Zone;
 use holdfast_tenancy::filter::decision::Decision;
+use holdfast_tenancy::filter::digest_zone;
 use holdfast_tenancy::filter::link;
 use holdfast_tenancy::mailbox_user::MailboxUser;
 use holdfast_tenancy::session::Subject;
 use holdfast_tenancy::site::Site;
+use holdfast_tenancy::zone::Zone;
 use holdfast_tenancy::{Credential, CustomerId, Permission, Principal, Realm, ServiceError, ServiceResult};
 
 use super::access::{Found, QuarantineItem, for_user};

@@ -18,9 +18,9 @@ use holdfast_tenancy::domain::Domain;
 use holdfast_tenancy::filter::decision::Request;
 use holdfast_tenancy::filter::place;
 use holdfast_tenancy::paging::{SCAN_MAX, cursor};
+use holdfast_tenancy::pasted;
 use holdfast_tenancy::{
     CustomerId, Event, PageRequest, Permission, ServiceError, ServiceResult, View, addresses, input, outbox,
-   
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -14,14 +14,14 @@ use holdfast_tenancy::activity::ActivityKind;
 use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::directory::settings::Directory;
 use holdfast_tenancy::domain::Domain;
-use holdfast_tenancy::leftovers::{self, Leftover};
-use holdfast_tenancy::sending::credential::SendingCredential;
 use holdfast_tenancy::filter::place::quarantine_owner_of;
+use holdfast_tenancy::leftovers::{self, Leftover};
 use holdfast_tenancy::person::Person;
 use holdfast_tenancy::reseller::{self, Reseller};
 use holdfast_tenancy::reseller_accounts::appoint_owner;
 use holdfast_tenancy::reseller_parting;
 use holdfast_tenancy::reseller_terms::{MailAccess, Terms};
+use holdfast_tenancy::sending::credential::SendingCredential;
 use holdfast_tenancy::{
     CustomerId, Event, Permission, Realm, ResellerId, Role, ServiceError, ServiceResult, Transaction,
     Version, Versioned, View, outbox,
@@ -243,10 +243,17 @@ impl Caller {
         keep: Option<&[String]>,
     ) -> ServiceResult<Vec<Leftover>> {
         if keep.is_some() && !self.may_keep_leftovers() {
-            return Err(ServiceError::Forbidden("Only the customer, or our staff, decide what it keeps.".into()));
+            return Err(ServiceError::Forbidden(
+                "Only the customer, or our staff, decide what it keeps.".into(),
+            ));
         }
-        if let Some(id) = keep.into_iter().flatten().find(|id| *id != KEEP_ALL && all.iter().all(|it| it.id != **id)) {
-            return Err(ServiceError::invalid("keep", format!("\"{id:.80}\" is not among what the reseller leaves behind.")));
+        if let Some(id) =
+            keep.into_iter().flatten().find(|id| *id != KEEP_ALL && all.iter().all(|it| it.id != **id))
+        {
+            return Err(ServiceError::invalid(
+                "keep",
+                format!("\"{id:.80}\" is not among what the reseller leaves behind."),
+            ));
         }
         all.retain(|it| keep.map_or(it.ends, |ids| !ids.iter().any(|id| id == KEEP_ALL || *id == it.id)));
         // What the reseller sets up at this very moment must not slip through.

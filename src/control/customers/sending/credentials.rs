@@ -201,7 +201,9 @@ impl Caller {
             if credential.awaits_approval {
                 self.ask_for_approval(tx, &owner, &credential)?;
             }
-            if self.principal.actor.is_provider() || credential.maker.as_ref().is_some_and(|it| it.reseller.is_some()) {
+            if self.principal.actor.is_provider()
+                || credential.maker.as_ref().is_some_and(|it| it.reseller.is_some())
+            {
                 self.tell_of_credential(tx, &owner, &credential)?;
             }
             let event = event(&credential, "Created");

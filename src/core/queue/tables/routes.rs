@@ -55,6 +55,7 @@ impl RouteEntry {
 
 /// A change to a domain's entry in the route table.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly every change sets a route")]
 pub enum RouteChange {
     /// Sets or replaces the route.
     Set(DomainSettings),

@@ -13,7 +13,8 @@ use serde_json::json;
 
 use super::fields::DEFAULTS;
 use super::fields::{
-    HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_hours, choices_of_right, filled, posted, posted_hours, posted_rights,
+    HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_hours, choices_of_right, filled, posted,
+    posted_hours, posted_rights,
 };
 use super::{presets, protection};
 use crate::navigation::mailbox_page;

@@ -74,7 +74,8 @@ pub(in crate::pages) fn posted<T: DeserializeOwned>(cx: &Context, name: &str) ->
 /// Lists the hours of digests to choose from, with the `present` ones.
 pub(in crate::pages) fn choices_of_hours(present: Option<&[u8]>) -> Vec<(String, String)> {
     let several: [&[u8]; 3] = [&[8, 16], &[8, 12, 16], &[8, 10, 12, 14, 16]];
-    let mut all = Vec::from_iter((0..24).map(|hour| vec![hour]).chain(several.map(<[u8]>::to_vec)).chain([Vec::new()]));
+    let mut all =
+        Vec::from_iter((0..24).map(|hour| vec![hour]).chain(several.map(<[u8]>::to_vec)).chain([Vec::new()]));
     all.extend(present.filter(|it| all.iter().all(|known| known != it)).map(<[u8]>::to_vec));
     let choice = |hours: Vec<u8>| {
         let times = Vec::from_iter(hours.iter().map(|hour| format!("{hour:02}:00"))).join(", ");

@@ -6,8 +6,8 @@ use holdfast_tenancy::filter::settings::Exceptions;
 use serde_json::{Value, json};
 
 use super::fields::{
-    HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_right, filled, optional_hours, posted, posted_hours, posted_rights,
-    typed,
+    HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_right, filled, optional_hours, posted, posted_hours,
+    posted_rights, typed,
 };
 use super::protection::TREATMENTS;
 use crate::navigation::mailbox_page;

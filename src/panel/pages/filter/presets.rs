@@ -18,7 +18,12 @@ struct Preset {
 }
 
 const PRESETS: [Preset; 3] = [
-    Preset { word: "lenient", label: "Lenient: quarantine only clear spam", quarantine_at: 9.0, doubtful: Mark },
+    Preset {
+        word: "lenient",
+        label: "Lenient: quarantine only clear spam",
+        quarantine_at: 9.0,
+        doubtful: Mark,
+    },
     Preset { word: "standard", label: "Standard: right for most", quarantine_at: 7.0, doubtful: Mark },
     Preset {
         word: "strict",
@@ -31,7 +36,8 @@ const PRESETS: [Preset; 3] = [
 /// Returns the word of the preset that `filter` has.
 pub(super) fn of(filter: &Filter) -> &'static str {
     let fits = |it: &&Preset| {
-        json!(filter.quarantine_at).as_f64() == Some(it.quarantine_at) && [filter.impersonation, filter.bulk] == [it.doubtful; 2]
+        json!(filter.quarantine_at).as_f64() == Some(it.quarantine_at)
+            && [filter.impersonation, filter.bulk] == [it.doubtful; 2]
     };
     PRESETS.iter().find(fits).map_or(CUSTOM, |it| it.word)
 }

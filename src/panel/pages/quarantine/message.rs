@@ -16,8 +16,7 @@ use crate::prelude::*;
 use crate::realm;
 
 /// The confirmation of a request.
-pub(super) const ASKED: &str =
-    "We have requested its release, and write to you once somebody has decided.";
+pub(super) const ASKED: &str = "We have requested its release, and write to you once somebody has decided.";
 
 /// The confirmation that a block was taken back.
 pub(super) const UNBLOCKED: &str = "The sender is no longer blocked. The message stays deleted.";

@@ -3,14 +3,16 @@
 use holdfast_control::customers::resellers::manage::ResellerChange;
 use holdfast_core::text::counted;
 use holdfast_tenancy::filter::defaults::FilterDefaults;
-use holdfast_tenancy::filter::senders::{SenderAction, SenderEntry};
+use holdfast_tenancy::filter::senders::SenderEntry;
 use holdfast_tenancy::{Permission, Versioned};
 use serde_json::json;
 
 use crate::pages::domains::choices_of;
-use crate::pages::filter::senders::{failure, posted_senders};
-use crate::pages::filter::fields::{HOURS, QUARANTINE_AT, REFUSE_AT, filled, optional_hours, posted, posted_hours};
+use crate::pages::filter::fields::{
+    HOURS, QUARANTINE_AT, REFUSE_AT, filled, optional_hours, posted, posted_hours,
+};
 use crate::pages::filter::senders::action;
+use crate::pages::filter::senders::{failure, posted_senders};
 use crate::prelude::*;
 use crate::realm::path;
 

@@ -78,7 +78,12 @@ async fn set_access(cx: Context) -> PageResult {
     cx.caller()?.require(cx.param("customer"), Permission::SettingsChange)?;
     match posted(&cx, "mail_access") {
         Ok(mail_access) => {
-            apply(cx, TermsChange { mail_access, ..TermsChange::default() }, "The reseller's access is saved.").await
+            apply(
+                cx,
+                TermsChange { mail_access, ..TermsChange::default() },
+                "The reseller's access is saved.",
+            )
+            .await
         }
         Err(failure) => {
             cx.reject(failure)?;
@@ -133,11 +138,7 @@ async fn change_reseller(cx: Context) -> PageResult {
     let (title, label) = name.map_or(("Continue without a reseller?".into(), "End its access"), |it| {
         (format!("Move to {it}?"), "Move")
     });
-    Screen::new(
-        title,
-        form.confirm(fields, label, &path(&cx, "settings/reseller")),
-    )
-    .ok()
+    Screen::new(title, form.confirm(fields, label, &path(&cx, "settings/reseller"))).ok()
 }
 
 fn consequences(terms: &CustomersReseller, new: Option<&str>) -> Markup {

@@ -138,7 +138,10 @@ async fn show(cx: Context) -> PageResult {
         ("Domains", limit(&Vec::from_iter(credential.domains.clone()))),
         ("IP addresses", limit(&credential.networks)),
         ("Forwarded mail", html! { @if credential.forwarding { "Allowed" } @else { "Refused" } }),
-        ("Created", html! { (ui::date(credential.created_at.0)) @if let Some(name) = &credential.made_by { " by " bdi { (name) } } }),
+        (
+            "Created",
+            html! { (ui::date(credential.created_at.0)) @if let Some(name) = &credential.made_by { " by " bdi { (name) } } },
+        ),
     ];
     facts.extend(credential.expires_at.map(|end| ("Expires", ui::time(end.0))));
     facts.extend(credential.tenant.iter().map(|tenant| ("Tenant ID", html! { code { (tenant) } })));

@@ -23,7 +23,7 @@ use holdfast_core::queue::tables::routes::{AddressFamily, Protocol, TlsMin, TlsP
 use holdfast_core::queue::{Message, Queue, RouteEntry};
 use holdfast_core::text::hex;
 use holdfast_tenancy::domain::Owner;
-use holdfast_tenancy::suspension;
+use holdfast_tenancy::{suspension, tls_partner};
 use serde::{Deserialize, Serialize};
 
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
@@ -112,6 +112,7 @@ pub fn next_hop_under(route: Option<&DomainSettings>, domain: &str, tls_request:
         TlsRequest::Required | TlsRequest::Strict => "/requiretls",
         TlsRequest::Waived => "/waived",
         TlsRequest::Encrypted => "/encrypted",
+        TlsRequest::Partner => "/partner",
     };
     let protocol = route.map_or_else(Protocol::default, |route| route.protocol);
     let spoken = if protocol == Protocol::Lmtp { "/lmtp" } else { "" };
@@ -156,22 +157,35 @@ fn route_of<'a>(queue: &'a Queue, envelope: &Envelope, domain: &str) -> Option<(
     }
 }
 
-/// Returns a recipient's next hop as far as routes decide it.
-fn routed_hop(queue: &Queue, envelope: &Envelope, recipient: &Recipient) -> Option<NextHop> {
-    let Some(outgoing) = envelope.outgoing() else {
-        return next_hop_for(queue, recipient, envelope.tls_request());
-    };
-    let domain = recipient.address.domain();
-    let route = match route_of(queue, envelope, domain) {
-        Some((_, entry)) => Some(entry.route.as_ref()?),
+/// Returns the next hop of customers' outgoing mail for `domain`; `None` while it is held.
+pub fn outgoing_hop(queue: &Queue, domain: &str, tls_request: TlsRequest) -> Option<NextHop> {
+    let route = match queue.routes().get("*") {
+        Some(entry) => Some(entry.route.as_ref()?),
         None => None,
     };
-    let mut target = next_hop_under(route, domain, envelope.tls_request());
+    let mut target = next_hop_under(route, domain, tls_request);
     if matches!(target.source, HostSource::Mx(_)) {
         target.guarded = true;
         target.may_be_self = is_routed(queue, domain);
         target.destination.extend([GUARDED_LABEL, if target.may_be_self { "/inward" } else { "" }]);
     }
+    Some(target)
+}
+
+/// Returns a recipient's next hop as far as routes decide it.
+fn routed_hop(queue: &Queue, envelope: &Envelope, recipient: &Recipient) -> Option<NextHop> {
+    let domain = recipient.address.domain();
+    let is_for_partner = recipient.relay_allowed
+        && tls_partner::of_outgoing(queue, &envelope.sender, envelope.outgoing(), domain).is_some();
+    let tls_request = match envelope.tls_request() {
+        own if own.is_required() || !is_for_partner => own,
+        _ => TlsRequest::Partner,
+    };
+    let Some(outgoing) = envelope.outgoing() else {
+        return next_hop_for(queue, recipient, tls_request);
+    };
+    let mut target = outgoing_hop(queue, domain, tls_request)?;
+    let route = queue.routes().get("*").and_then(|entry| entry.route.as_ref());
     // Each customer has its own turn and connections, unless the operator bounds their sum.
     if route.is_none_or(|route| route.limits.connections.or(route.limits.messages_per_hour).is_none()) {
         target.destination.extend([CUSTOMER_LABEL, &outgoing.account.customer]);
@@ -246,6 +260,12 @@ pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<Next
 /// True if any pending recipient is held.
 pub fn is_held(queue: &Queue, message: &Message) -> bool {
     message.pending().any(|n| !message.envelope.is_rejected(n) && next_hop_of(queue, message, n).is_none())
+}
+
+/// True if `message` has come from a TLS partner of any recipient.
+pub fn is_from_partner(queue: &Queue, message: &Message) -> bool {
+    let Envelope { sender, recipients, .. } = &message.envelope;
+    recipients.iter().any(|to| tls_partner::of_incoming(queue, sender, to.address.domain()).is_some())
 }
 
 /// True if any recipient's route forbids plaintext, or is on hold and so unknown.

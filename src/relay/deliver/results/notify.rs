@@ -35,7 +35,9 @@ use holdfast_tenancy::sending::srs::{self, Srs};
 use super::dsn_tracker::DsnTracker;
 use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
-use crate::deliver::host::next_hop::{is_routed, lifetime_ms, needs_guarded_dsn, route_may_require_tls};
+use crate::deliver::host::next_hop::{
+    is_from_partner, is_routed, lifetime_ms, needs_guarded_dsn, route_may_require_tls,
+};
 
 /// Returns a fresh message id. May lock the queue.
 pub(crate) type IdSource = Box<dyn Fn() -> MessageId + Send + Sync>;
@@ -205,6 +207,7 @@ impl Notifier {
         let config = self.context.config.get();
         let confidential = message.envelope.confidential
             || required_tls
+            || is_from_partner(&lock(&self.context.queue), message)
             || route_may_require_tls(&lock(&self.context.queue), message);
         let hostname = &config.settings.hostname;
         let key = config
@@ -241,11 +244,14 @@ impl Notifier {
         // NOTIFY=NEVER marks the mail as a DSN, here and for other hosts.
         let never = DsnRecipientOptions { notify: Some(Notify::default()), orcpt: None };
         let is_supported = lock(&self.context.queue).level() >= feature_level::EXTENSIONS;
+        let is_to_partner = is_from_partner(&lock(&self.context.queue), message);
         Extensions {
             utf8_header: !sender.is_ascii(),
             // Returned content needs the message's protection (RFC 8689 §5). A waiver covers only
             // the policies of the recipients' domains, not the sender's.
             tls: match message.envelope.extensions.tls {
+                TlsRequest::Required if is_to_partner => TlsRequest::Strict,
+                TlsRequest::None | TlsRequest::Waived if is_to_partner => TlsRequest::Encrypted,
                 TlsRequest::Waived => TlsRequest::None,
                 request => request,
             },

@@ -25,6 +25,7 @@
 //! | --- | --- |
 //! | requires TLS | a pinned key, DANE or WebPKI must authenticate the host, under any policy |
 //! | waives TLS | `opportunistic` ignores TLSA records and MTA-STS |
+//! | is for a TLS partner | at least a certificate for the host's name, as hosted mail has it |
 //! | came by a listener whose mail never goes in plaintext | at least TLS with any certificate |
 
 use std::fmt;
@@ -116,6 +117,10 @@ pub fn tls_requirement(
             }
             stricter @ TlsRequirement::Always(_) => stricter,
         }),
+        TlsRequest::Partner => by_policy(policy, host).map(|need| match need {
+            TlsRequirement::Always(CertificateCheck::Anchors(_) | CertificateCheck::WebPki(_)) => need,
+            _ => TlsRequirement::Always(CertificateCheck::WebPki(host.name.into())),
+        }),
         _ => by_policy(policy, host),
     }
 }
@@ -128,6 +133,7 @@ pub fn reason(policy: TlsPolicy, request: TlsRequest, host: HostTlsFacts<'_>) ->
         TlsRequest::None => None,
         TlsRequest::Required | TlsRequest::Strict => Some("the message requires TLS"),
         TlsRequest::Encrypted => Some("its listener's mail never goes in the clear"),
+        TlsRequest::Partner => Some("the recipient is a TLS partner"),
         TlsRequest::Waived => Some("the message waives TLS"),
     };
     grounds.extend(of_mail.map(String::from));

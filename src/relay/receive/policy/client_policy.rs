@@ -16,7 +16,7 @@
 use holdfast_base::clock;
 use holdfast_base::config::OutboundTls;
 use holdfast_core::queue::tables::mailboxes::MailboxLookup;
-use holdfast_core::queue::{drill_domain, feature_level};
+use holdfast_core::queue::{DomainSettings, drill_domain, feature_level};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_core::smtp::reply::Reply;
 use holdfast_tenancy::sending::denial::Denial;
@@ -38,6 +38,14 @@ pub(crate) struct ClientPolicy<'a> {
     pub(crate) client: &'a Client,
     /// The word of the recipient's server, once it was asked for this command.
     pub(crate) answer: Option<Answer>,
+}
+
+/// Returns the answer of a domain to `sender` if that does not encrypt. A partner's mail must not bounce.
+fn on_plaintext(route: &DomainSettings, sender: &ReversePath) -> Option<RejectReason> {
+    let partner = sender.0.as_ref().and_then(|it| route.tls_partners.covering(it.domain()));
+    partner
+        .map(|_| RejectReason::PartnerUnencrypted)
+        .or(route.require_sender_tls.then_some(RejectReason::Unencrypted))
 }
 
 impl ClientPolicy<'_> {
@@ -69,7 +77,7 @@ impl ClientPolicy<'_> {
                 Err(why) => Err(why),
             };
         }
-        self.check_untrusted(null, original, (false, false))?;
+        self.check_untrusted(null, original, (false, None))?;
         self.context.rates.takes_return(original).then_some(()).ok_or(RejectReason::Greylisted)
     }
 
@@ -84,7 +92,7 @@ impl ClientPolicy<'_> {
         &self,
         sender: &ReversePath,
         mailbox: &Mailbox,
-        (wants_greylist, wants_tls): (bool, bool),
+        (wants_greylist, on_plaintext): (bool, Option<RejectReason>),
     ) -> Result<(), RejectReason> {
         // A sender that is blocked by mistake must be able to report it (RFC 5321 §4.5.1).
         if mailbox.local().eq_ignore_ascii_case("postmaster") {
@@ -96,8 +104,9 @@ impl ClientPolicy<'_> {
         if let Some(Some(why)) = &self.client.dnsbl_reason {
             return Err(RejectReason::Blocked(why.clone()));
         }
-        if wants_tls && self.client.tls.is_none() {
-            return Err(RejectReason::Unencrypted);
+        match on_plaintext {
+            Some(why) if self.client.tls.is_none() => return Err(why),
+            _ => {}
         }
         let (greylist, delay) = &self.context.greylist;
         let is_deferred = wants_greylist
@@ -175,7 +184,7 @@ impl SessionPolicy for ClientPolicy<'_> {
                 route.is_some(),
                 route.is_some_and(|route| route.filter),
                 route.map(|route| route.recipient_check).unwrap_or_default(),
-                route.map(|route| (route.greylist, route.require_sender_tls)).unwrap_or_default(),
+                route.map(|route| (route.greylist, on_plaintext(route, sender))).unwrap_or_default(),
                 return_tags::look_up(sender, mailbox, |to| queue.lookup_mailbox(to)),
                 queue.is_blank() || !self.context.intake.handles.shared_settings.is_current_in(&queue, lease),
             )

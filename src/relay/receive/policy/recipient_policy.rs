@@ -40,6 +40,8 @@ pub enum RejectReason {
     Blocked(Arc<str>),
     /// 530 5.7.0: its domain requires TLS of senders.
     Unencrypted,
+    /// 451 4.7.10: the sender is a TLS partner of its domain, and does not encrypt.
+    PartnerUnencrypted,
     /// 450 4.7.1: the untrusted client must try again later.
     Greylisted,
     /// 451 4.3.0: this node's routes or mailbox lists may be out of date.
@@ -64,6 +66,7 @@ impl RejectReason {
         matches!(
             self,
             RejectReason::Greylisted
+                | RejectReason::PartnerUnencrypted
                 | RejectReason::RoutesIncomplete
                 | RejectReason::Full
                 | RejectReason::FilterAway
