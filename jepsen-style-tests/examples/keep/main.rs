@@ -30,9 +30,10 @@ use jepsen_style_tests::tools::program;
 /// Brings a cluster into some state, and archives it in a folder.
 type Writer = fn(&Path);
 
-const PARTS: [(&str, Writer); 16] = [
+const PARTS: [(&str, Writer); 17] = [
     ("relay", relay::write),
     ("applications", applications::write),
+    ("partners", relay::partners),
     ("fleet", fleet::write),
     ("cells", fleet::cells),
     ("watermarks", fleet::watermarks),

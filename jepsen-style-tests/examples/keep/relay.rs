@@ -8,6 +8,7 @@ use std::time::Duration;
 use jepsen_style_tests::kept::{self, MAIL_OPTIONS, MESSAGES, RCPT_OPTIONS, RECEIPTS, octets, rcpt};
 use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::peers::knot::{Knot, certificate};
+use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
@@ -198,4 +199,17 @@ fn send_with_extensions(nodes: &Nodes) {
     assert_eq!(say(&format!("RCPT {RCPT_OPTIONS}")), 250);
     assert_eq!(say("DATA"), 354);
     assert_eq!(say("Subject: caf\u{e9}\r\n\r\ntext\r\n."), 250);
+}
+
+/// Writes two routes with a TLS partner: one is in the checkpoints, and one only in the log.
+pub fn partners(folder: &Path) {
+    let dns = ZoneServer::start();
+    let mut nodes = kept::prepare(dns.address());
+    (1..=3).for_each(|id| nodes.start(id));
+    super::wait_newest_level(&nodes);
+    let options = ["--to", "127.0.0.1:1", "--tls-partners", "lab.example"];
+    nodes.set_route("checkpoint.example", &options);
+    super::wait_checkpoints();
+    nodes.set_route("log.example", &options);
+    archive(&mut nodes, "", folder);
 }

@@ -201,12 +201,14 @@ fn allow_button(cx: &Context, item: &LogItem) -> Option<Markup> {
 }
 
 fn step(cx: &Context, step: &LogStep, names_node: bool) -> Markup {
+    // A note is a line of the mail log, whose format is fixed.
+    let partner = step.text.strip_prefix("TLS partner=").map(|it| format!("{it} is a TLS partner."));
     let (title, tone) = match &*step.step {
         "handed off" => ("Delivered", "good"),
         "acknowledged" => ("Accepted", "info"),
         "deferred" => ("Deferred", "warn"),
         "note" if step.text.starts_with("sender checked") => ("Sender checked", "neutral"),
-        "note" if step.text.starts_with("TLS partner") => ("Encryption required", "neutral"),
+        "note" if partner.is_some() => ("Encryption required", "neutral"),
         "judged" => ("Rated", "neutral"),
         "quarantined" => ("Quarantined", "warn"),
         "settled" => ("Finished", "neutral"),
@@ -215,7 +217,7 @@ fn step(cx: &Context, step: &LogStep, names_node: bool) -> Markup {
         word @ ("bounced" | "refused") => (word, "bad"),
         word => (word, "neutral"),
     };
-    let text = step.text.strip_prefix("sender checked, ").unwrap_or(&step.text);
+    let text = partner.as_deref().or(step.text.strip_prefix("sender checked, ")).unwrap_or(&step.text);
     let is_technical = cx.is_for_administrator();
     let is_failure = matches!(tone, "warn" | "bad");
     html! { li.(tone) {

@@ -27,7 +27,7 @@ async fn show(cx: Context) -> PageResult {
         @if let Some(main) = &settings.alias_of { (alias_note(&cx, main, "/tls-partners")) }
         @else if !domain.has_relay { p { "Name the domain's " a href=(below(&cx, "/relay")) { "destination server" } " first." } }
         @else { (form.post(html! {
-            (form.textarea(FIELD, "Partners' domains").optional().rows(5).hint("One on each line, such as `lab.example`. A domain includes its subdomains."))
+            (form.textarea(FIELD, "Domains").optional().rows(5).hint("One on each line, such as `lab.example`. A domain includes its subdomains."))
             (ui::actions(ui::submit("Review and save")))
         })) }
     };

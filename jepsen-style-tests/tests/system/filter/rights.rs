@@ -13,9 +13,15 @@ fn an_administrator_turns_it_on_searches_reads_and_acts_in_bulk() {
     let admin = panel.administrator(acme).browser;
     let page = admin.click(&admin.open(&acme.domain_path), "Filter");
     let form = admin.submit(page.form("Turn the filter on")).assert_text("The filter is on").form("Save");
-    admin.submit(form.clone().set("digest_zone", "Mars")).assert_text("Name a zone");
+    admin.submit(form.clone().without("digest_zone").with("digest_zone", "Mars")).assert_text("Name a zone");
     admin.submit(form.set("quarantine_at", "6,5").set("digest_hours", "none")).assert_text("saved");
+    let strict = admin.submit(admin.click(&page, "Filter").form("Save").set("preset", "strict"));
+    assert_eq!(strict.form("Save").value("preset"), Some("strict"));
+    assert_eq!(panel.api().get(&format!("{}/filter", acme.domain_path)).json()["bulk"], "quarantine");
+    admin.submit(strict.form("Save").set("preset", "standard")).assert_text("saved");
     let form = admin.click(&page, "Allow and block").form("Block");
+    let contrary = admin.submit(form.clone().set("sender", "lab.example OK"));
+    contrary.assert_status(422).assert_text("they say otherwise");
     admin
         .submit(form.set("sender", "Pest, Inc. <a@pest.example>\r\n@junk.example"))
         .assert_text("Blocked 2 senders");

@@ -264,37 +264,26 @@ fn staff_cannot_make_a_domain_of_their_own_confirm_accounts() {
             }
         }
         let id = panel.invite(&tenant.path, &format!("mine{n}"), "customer_admin", &[]).string("/person/id");
-        let name = staff.get(&format!("{}/people/{id}", tenant.path)).string("/confirmation_record/name");
-        assert!(name.ends_with(&tenant.domain), "{history}: {name}");
+        let record = staff.get(&format!("{}/people/{id}", tenant.path)).json()["confirmation_record"].take();
+        // A customer that has lost its first domain has none that confirms.
+        let expected = (history == "plant prove").then_some(true);
+        assert_eq!(record["name"].as_str().map(|it| it.ends_with(&tenant.domain)), expected, "{history}");
     }
 }
 
 #[test]
-fn only_a_domain_that_the_customer_added_or_an_operator_named_becomes_the_confirming_one() {
+fn only_an_operator_gives_a_customer_another_confirming_domain() {
     let (panel, acme) = clinic(&["ann"]);
     let admin = panel.administrator(&acme);
     let own = panel.key(&admin, &[]);
-    let settings = format!("{}/settings", acme.path);
-    let confirms =
-        |name: &str| drop(admin.browser.open(&settings).assert_text(&format!("DNS of {name} can")));
+    let settings = || admin.browser.open(&format!("{}/settings", acme.path));
     panel.domain(&acme, "staff.example");
-    let [_, claim] = ["typo.example", "new.example"]
-        .map(|name| own.post(&format!("{}/domains", acme.path), json!({ "name": name })).assert_ok());
-    panel.prove(&format!("{}/domains/typo.example", acme.path));
-    panel.dns.set(&claim.string("/proof_record/name"), "TXT", &[&claim.string("/proof_record/value")]);
-    own.post(&format!("{}/domains/new.example/proof", acme.path), Value::Null).assert_ok();
-    confirms("acme.example");
-    for name in ["acme", "new"] {
-        let removed = own.delete(&format!("{}/domains/{name}.example?force=true", acme.path)).assert_ok();
-        assert_eq!(
-            super::people::warnings(&removed).contains("stays your confirming domain"),
-            name == "new",
-            "{removed}"
-        );
-        confirms("new.example");
-    }
+    settings().assert_text("DNS of acme.example can");
+    let removed = own.delete(&format!("{}?force=true", acme.domain_path)).assert_ok();
+    assert_has(&super::people::warnings(&removed), &["No DNS record can confirm"]);
+    assert!(!settings().text().contains("DNS of "));
     assert_has(&said(&panel, "customer confirming-domain staff.example"), &["now confirms"]);
-    confirms("staff.example");
+    settings().assert_text("DNS of staff.example can");
 }
 
 #[test]
@@ -358,4 +347,11 @@ fn a_virus_is_told_and_without_an_administrator_the_postmaster_hears() {
     browser.submit(browser.open(&link).form("Request release")).assert_text("We have requested");
     site.expect(&virus(), "quarantined as virus");
     assert_has(&panel.digest(acme, &admin.address).body, &["1 new message"]);
+
+    // The one who has asked hears the answer.
+    let before = panel.mails(ANN).len();
+    let list = panel.key(&admin, &[]).get(&format!("{}/quarantine?q=results", acme.path));
+    let item = format!("{}/quarantine/{}", acme.path, list.string("/items/0/id"));
+    panel.key(&admin, &[]).delete(&item).assert_ok();
+    assert_has(&panel.wait_mail(ANN, before).header, &["was not released"]);
 }

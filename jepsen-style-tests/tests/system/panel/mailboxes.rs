@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use jepsen_style_tests::panel::filter::PROTECTION_LEVEL;
 use jepsen_style_tests::panel::{Api, Browser, PATIENCE, Panel, Request, Response};
 use jepsen_style_tests::tools::{unpacked, wait_for};
 use serde_json::{Value, json};
@@ -306,4 +307,30 @@ fn a_list_of_100000_mailboxes_survives_the_death_of_its_node() {
         .post(&path, json!({ "addresses": more }))
         .assert_status(409)
         .assert_text("the limit is 200,000");
+}
+
+#[test]
+fn a_person_is_one_row_and_keeps_the_aliases_on_each_way_out_and_back() {
+    let Lists { panel, api, admin, path } = Lists::start();
+    panel.nodes.wait_level(PROTECTION_LEVEL);
+    let aliases = json!({ "ann@d.example": ["a.lee@d.example", "lee@d.example"] });
+    let list = json!({ "addresses": ["ann@d.example", "bo@d.example"], "aliases": aliases });
+    api.put(&path, list).assert_ok();
+    let page =
+        admin.open(&path).assert_text("2 mailboxes").assert_text("Also a.lee@d.example, lee@d.example");
+    assert_eq!(page.body.matches("aria-label=\"Remove ").count(), 2);
+    admin.open(&format!("{path}?q=a.lee")).assert_text("ann@d.example");
+
+    let read = api.get(&path).json();
+    assert_eq!(read["aliases"], aliases);
+    let export = admin.open(&format!("{path}/export")).assert_ok().body;
+    let empty = || api.put(&format!("{path}?force=true"), json!({ "addresses": ["bo"] })).assert_ok();
+    empty();
+    api.put(&path, json!({ "addresses": read["items"], "aliases": read["aliases"] })).assert_ok();
+    assert_eq!(api.get(&path).json()["aliases"], aliases);
+    empty();
+    api.send(api.with_version(Request::new("PUT", &path).body("text/csv", export.as_bytes()))).assert_ok();
+    assert_eq!(api.get(&path).json()["aliases"], aliases);
+    let stray = json!({ "addresses": ["bo"], "aliases": { "nobody": ["x"] } });
+    api.put(&format!("{path}?force=true"), stray).assert_status(422).assert_text("nobody");
 }

@@ -367,7 +367,7 @@ fn p5_a_reseller_keeps_no_way_to_mail_that_it_may_no_longer_redirect() {
 }
 
 #[test]
-fn p5_a_reseller_that_sees_no_mail_sees_no_suspended_sender() {
+fn p5_whoever_sees_no_mail_sees_no_suspended_sender() {
     let panel = Panel::start_with_every_feature(&|_, text| text);
     let north = panel.reseller("North IT", "owner");
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
@@ -378,11 +378,14 @@ fn p5_a_reseller_that_sees_no_mail_sees_no_suspended_sender() {
     let mut client = panel.credential(&acme, json!({})).connect(&panel.nodes, 1);
     (0..3).for_each(|_| drop(client.send_as("lawyer@acme.example", "bob@far.example")));
     let suspension = format!("{}/suspensions/{}", acme.path, panel.wait_suspension(&acme));
+    let support = panel.key(&panel.staff("help", &["--support"]), &[]);
     north.api.get(&suspension).assert_status(404);
     let [list, activity] = ["suspensions", "activity"].map(|it| format!("{}/{it}", acme.path));
     for path in [list, activity, format!("{}/sending", acme.domain_path)] {
         panel.api().get(&path).assert_text("lawyer@");
-        assert!(!north.api.get(&path).assert_ok().body.contains("lawyer@"), "{path}");
+        for api in [&north.api, &support] {
+            assert!(!api.get(&path).assert_ok().body.contains("lawyer@"), "{path}");
+        }
     }
 }
 
