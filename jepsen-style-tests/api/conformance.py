@@ -47,6 +47,7 @@ def example_body(operation, domain):
         "{domain}": {"locked_down": True},
         "mailboxes": {"addresses": ["sales@" + domain, "support@" + domain]},
         "route": {"hosts": [f"relay.example:{SETUP['relay_port']}"], "tls": "opportunistic"},
+        "preview": {"tls_partners": ["lab.example"]},
         "test-mail": {"to": "sales@" + domain},
         "filter": {"refuse_at": 20} if "{mailbox}" in operation.path else {"dmarc": "follow"},
         "senders": {"sender": "pest.example", "action": "block"},

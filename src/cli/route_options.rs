@@ -18,8 +18,9 @@ impl<T: Args> Args for WithNamed<T> {
         T::augment_args(command).args(DomainSettings::NAMED.iter().map(|setting| {
             let words = Vec::from_iter(setting.choices().into_iter().map(|(word, _)| word)).join(", ");
             let words = if words.is_empty() { words } else { format!(" [possible values: {words}]") };
-            let default =
-                if setting.default().is_null() { "none".into() } else { text_of(&setting.default()) };
+            let default = setting.default();
+            let is_unset = default.is_null() || default.as_array().is_some_and(Vec::is_empty);
+            let default = if is_unset { "none".into() } else { text_of(&default) };
             let option = Arg::new(setting.name).long(setting.option()).value_name("VALUE");
             let option = if setting.default().is_boolean() {
                 option.num_args(0..=1).default_missing_value("true")

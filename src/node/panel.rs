@@ -39,10 +39,7 @@ impl PanelSettings {
             site: Site {
                 url: config.panel_url().unwrap_or_default(),
                 name: Some(config.panel.name.trim()).filter(|it| !it.is_empty()).unwrap_or(PRODUCT).into(),
-                support: Some(config.panel.support.trim())
-                    .filter(|it| !it.is_empty())
-                    .unwrap_or(&config.smtp.postmaster)
-                    .into(),
+                support: config.support(),
                 reseller: None,
             },
             logo: Some(&*config.panel.logo)

@@ -2,8 +2,8 @@
 //! choose it.
 //!
 //! It is the domain with which the customer was created. If that is removed without a proof, it is
-//! the first that was proven. It confirms nobody once the customer has lost it; an operator can then
-//! name another. A customer for which none is stored has its oldest proven domain.
+//! the first that was proven. It confirms nobody once the customer has lost it; an operator can
+//! then name another. A customer for which none is stored has its oldest proven domain.
 
 use super::customer::{ConfirmingDomain, Customer};
 use super::domain::Domain;

@@ -1,7 +1,7 @@
 //! Pure. The credentials, contacts and directories that a reseller leaves with a customer.
 //!
-//! Through them it could go on sending as the customer, hear of its outages, or change its lists. So
-//! they end with the reseller, unless the customer keeps them: its own server may depend on one.
+//! Through them it could go on sending as the customer, hear of its outages, or change its lists.
+//! So they end with the reseller, unless the customer keeps them: its own server may depend on one.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,8 @@
 //! The reseller's access, keys, brand and senders end at once. Unconfirmed accounts go, except the
 //! first administrator and those that our staff invited last; those that stay see no mail. Mailbox
 //! users are logged out of each domain whose server it replaced, as they are when it is allowed
-//! less. Settings from its defaults stay until another reseller's replace them. The customer chooses
-//! which of its [`leftovers`](super::leftovers) stay.
+//! less. Settings from its defaults stay until another reseller's replace them. The customer
+//! chooses which of its [`leftovers`](super::leftovers) stay.
 
 use super::api_key::ApiKey;
 use super::customer::Customer;

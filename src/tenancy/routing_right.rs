@@ -1,4 +1,4 @@
-//! Pure. Who may change where a customer's mail goes, or whose it is.
+//! Pure. The right to change where a customer's mail goes, or whose it is.
 //!
 //! A domain's server gets its mail and its users' login links, and an alias shares its mailbox's
 //! mail. So where the service requires consent, a change of a destination, an alias, a directory
@@ -10,8 +10,9 @@
 //! | staff and resellers | all, while the customer lets them read its mail |
 //! | whoever has verified a new domain | its first destination, and its first list |
 //!
-//! A new domain has no mail to protect. A first destination that has failed its check, and has never
-//! taken mail, can be corrected for a week. A change outlasts the consent under which it was made.
+//! A new domain has no mail to protect. A first destination that has failed its check, and has
+//! never taken mail, can be corrected for a week. A change outlasts the consent under which it was
+//! made.
 
 use super::activity::ActorKind;
 use super::counts::DAY_S;

@@ -5,8 +5,8 @@
 //! | incoming | its envelope sender's domain, in the recipient's list | plaintext is deferred at RCPT |
 //! | outgoing | its recipient's domain, in the list of a domain that sends or signs it | it waits for verified TLS |
 //!
-//! The lists count as they are now, also for mail that already waits. From is not looked at: by then
-//! the content has crossed the network. An incoming bounce has no sender, and so no partner.
+//! The lists count as they are now, also for mail that already waits. From is not looked at: by
+//! then the content has crossed the network. An incoming bounce has no sender, and so no partner.
 
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::outgoing::Outgoing;

@@ -62,8 +62,10 @@ impl Undelivered {
     }
 
     /// True if the notice that went to `to` at `time` has arrived.
-    pub fn has_arrived(queue: &Queue, to: &Mailbox, time: Timestamp) -> bool {
-        !Self::is_in_doubt(queue, to) && !Self::since(queue, to, time)
+    pub fn has_arrived(view: &View<'_>, to: &Mailbox, time: Timestamp) -> bool {
+        // The notice may have been written by this very transaction, which the queue does not show yet.
+        let is_clear = |it: Undelivered| !it.is_failing && it.awaited_since.is_none() && it.at < time;
+        view.get(&Self::key(to)).is_ok_and(|it| it.is_none_or(is_clear))
     }
 
     /// True if a mail to `to` has bounced at `time` or later.

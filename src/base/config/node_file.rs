@@ -204,6 +204,18 @@ impl Config {
         if self.panel.sender.is_empty() { &self.smtp.postmaster } else { &self.panel.sender }
     }
 
+    /// Returns the way to reach support. A postmaster at a node's own name is none, because it may lack a route.
+    pub fn support(&self) -> String {
+        let postmaster = &self.smtp.postmaster;
+        match self.panel.support.trim() {
+            "" if postmaster.ends_with(&format!("@{}", self.smtp.hostname)) => {
+                format!("postmaster@{}", self.panel_sender().rsplit('@').next().unwrap_or_default())
+            }
+            "" => postmaster.clone(),
+            own => own.into(),
+        }
+    }
+
     /// Returns the domain of forwarded mail's envelope sender: a name that leads to our port 25.
     pub fn srs_host(&self) -> &str {
         self.panel.mx.first().unwrap_or(&self.smtp.hostname)

@@ -67,8 +67,8 @@ pub enum MailEvent<'a> {
     Outgoing { id: MessageId, customer: &'a str, credential: &'a str, key: &'a str },
     /// A message got the signature of an operator's domain. `key` is the key's DNS name.
     Signed { id: MessageId, key: &'a str },
-    /// A message comes from this TLS partner, or goes to it.
-    TlsPartner { id: MessageId, domain: &'a str },
+    /// A recipient's mail comes from this TLS partner, or goes to it.
+    TlsPartner { id: MessageId, domain: &'a str, recipient: Address<'a> },
     /// A message entered the queue, or an attempt took it up.
     Active { id: MessageId, sender: Address<'a>, size_bytes: u64, recipient_count: usize },
     /// A message is synced on `nodes`, at log index `index`. Their labels are joined by `+`.
@@ -225,6 +225,7 @@ impl<'a> MailEvent<'a> {
             Self::Judged { result: FilterResult { recipient, .. }, .. }
             | Self::RefusedRecipient { recipient, .. }
             | Self::LeftQuarantine { recipient, .. }
+            | Self::TlsPartner { recipient, .. }
             | Self::Attempt { recipient, .. }
             | Self::OperatorAct { recipient, .. } => std::slice::from_ref(recipient),
             _ => &[],

@@ -26,8 +26,8 @@ macro_rules! kinds {
         impl Kind {
             /// True if events of this kind name recipients.
             pub(crate) fn names_recipients(self) -> bool {
-                use Kind::{Attempt, Envelope, Judged, LeftQuarantine, OperatorAct, RefusedRecipient};
-                matches!(self, Envelope | Attempt | OperatorAct | Judged | LeftQuarantine | RefusedRecipient)
+                use Kind::{Attempt, Envelope, Judged, LeftQuarantine, OperatorAct, RefusedRecipient, TlsPartner};
+                matches!(self, Envelope | Attempt | OperatorAct | Judged | LeftQuarantine | RefusedRecipient | TlsPartner)
             }
 
             /// Returns the kind that `layout` names; `Other` for one of a later version.

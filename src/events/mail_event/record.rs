@@ -164,7 +164,9 @@ fn event<'a>(id: MessageId, kind: Kind, fields: &Fields<'a>) -> Option<MailEvent
             key: fields.get(Key::Signed)?,
         },
         Kind::Signed => MailEvent::Signed { id, key: fields.get(Key::Signed)? },
-        Kind::TlsPartner => MailEvent::TlsPartner { id, domain: fields.get(Key::Partner)? },
+        Kind::TlsPartner => {
+            MailEvent::TlsPartner { id, domain: fields.get(Key::Partner)?, recipient: address(Key::To)? }
+        }
         Kind::Checked => MailEvent::Checked {
             id,
             spf: fields.get(Key::Spf)?,

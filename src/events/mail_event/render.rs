@@ -13,6 +13,9 @@ use super::values::{
     RefusalReason, RefusedEnvelope, TEXT_CHARS_MAX, Word,
 };
 
+const DISCARDED: &str = "undeliverable notice discarded";
+const WITHHELD: &str = "sender not notified: too many notices wait already";
+
 const BY_PANEL: &str = "created by the panel";
 
 /// Appends one line to a buffer, and notes where its fields lie.
@@ -71,8 +74,8 @@ impl<'a> Writer<'a> {
                 (self.outgoing(customer, credential, key), Some(Kind::Outgoing))
             }
             MailEvent::Signed { key, .. } => (self.signed(key), Some(Kind::Signed)),
-            MailEvent::TlsPartner { domain, .. } => {
-                (self.field("TLS partner=", Key::Partner, Word(domain)), Some(Kind::TlsPartner))
+            MailEvent::TlsPartner { domain, recipient, .. } => {
+                (self.partner(domain, recipient), Some(Kind::TlsPartner))
             }
             MailEvent::Checked { spf, dkim, dmarc, author, .. } => {
                 (self.checked([spf, dkim, dmarc], author), Some(Kind::Checked))
@@ -145,12 +148,8 @@ impl<'a> Writer<'a> {
                 self.field("sender ", Key::NoticeKind, kind.word());
                 (self.field(" notification: ", Key::Notice, notice), Some(Kind::Notice))
             }
-            MailEvent::NoticeDiscarded { .. } => {
-                (self.put("undeliverable notice discarded"), Some(Kind::NoticeDiscarded))
-            }
-            MailEvent::NoticeWithheld { .. } => {
-                (self.put("sender not notified: too many notices wait already"), Some(Kind::NoticeWithheld))
-            }
+            MailEvent::NoticeDiscarded { .. } => (self.put(DISCARDED), Some(Kind::NoticeDiscarded)),
+            MailEvent::NoticeWithheld { .. } => (self.put(WITHHELD), Some(Kind::NoticeWithheld)),
             MailEvent::Removed { .. } => (self.put("removed"), Some(Kind::Removed)),
             MailEvent::Erased { lag_s, .. } => {
                 (self.field("erased, lag=", Key::Lag, format_args!("{lag_s:.1}")), Some(Kind::Erased))
@@ -255,6 +254,10 @@ impl<'a> Writer<'a> {
             Key::Signed,
             Word(key),
         )
+    }
+
+    fn partner(&mut self, domain: &str, recipient: impl Display) -> &mut Self {
+        self.field("TLS partner=", Key::Partner, Word(domain)).field(", to=<", Key::To, recipient).put(">")
     }
 
     fn signed(&mut self, key: &str) -> &mut Self {

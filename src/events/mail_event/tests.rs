@@ -141,7 +141,6 @@ fn later_examples() -> Vec<MailEvent<'static>> {
         Checked { id, spf: "softfail", dkim: "pass", dmarc: "pass", author: "o.example" },
         Outgoing { id, customer: "c1", credential: "d2", key: "s._domainkey.o.example" },
         Signed { id, key: "s._domainkey.o.example" },
-        TlsPartner { id, domain: "lab.example" },
         Judged {
             id,
             result: super::values::FilterResult {
@@ -169,6 +168,7 @@ fn later_examples() -> Vec<MailEvent<'static>> {
             code: 550,
             text: "5.1.1 No such mailbox",
         },
+        TlsPartner { id, domain: "lab.example", recipient: "r@d.example".into() },
     ]
 }
 

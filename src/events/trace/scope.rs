@@ -101,6 +101,7 @@ impl Sight<'_> {
             MailEvent::CreatedByPanel { .. }
             | MailEvent::MessageIdHeader { .. }
             | MailEvent::Checked { .. }
+            | MailEvent::TlsPartner { .. }
             | MailEvent::Judged { .. }
             | MailEvent::Active { .. }
             | MailEvent::Acknowledged { .. }

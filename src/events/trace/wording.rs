@@ -1,7 +1,8 @@
 //! Pure. Puts a story into words, for the terminal and for the receipt page.
 //!
-//! Receipt pages are verified by rendering them again, so their wording must not change. The API has
-//! the titles of steps, and scripts read `handed off`. [`Phrase::plain`] has the manual's terms for the rest.
+//! Receipt pages are verified by rendering them again, so their wording must not change. The API
+//! has the titles of steps, and scripts read `handed off`. [`Phrase::plain`] has the manual's terms
+//! for the rest.
 
 use std::collections::BTreeMap;
 

@@ -202,7 +202,9 @@ fn allow_button(cx: &Context, item: &LogItem) -> Option<Markup> {
 
 fn step(cx: &Context, step: &LogStep, names_node: bool) -> Markup {
     // A note is a line of the mail log, whose format is fixed.
-    let partner = step.text.strip_prefix("TLS partner=").map(|it| format!("{it} is a TLS partner."));
+    let partner =
+        step.text.strip_prefix("TLS partner=").and_then(|it| it.strip_suffix('>')?.split_once(", to=<"));
+    let partner = partner.map(|(domain, to)| format!("for {to}, because {domain} is a TLS partner"));
     let (title, tone) = match &*step.step {
         "handed off" => ("Delivered", "good"),
         "acknowledged" => ("Accepted", "info"),

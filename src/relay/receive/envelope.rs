@@ -1,10 +1,9 @@
 //! The envelope of a received message.
 
-use std::collections::BTreeSet;
-
 use holdfast_base::clock;
 use holdfast_base::config::OutboundTls;
 use holdfast_core::queue::message::{Envelope, Extensions, Recipient, SUBMITTED_TAG, Submitter, TlsRequest};
+use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::tls_partner;
 
 use super::client::Client;
@@ -92,13 +91,13 @@ pub(super) fn note_for_keeping(
     envelope.extensions.tagged.is_sender_verified = is_verified;
 }
 
-/// Lists the TLS partners whose rule a message has met on its way in, or must meet on its way out.
-pub(super) fn tls_partners(
+/// Lists each recipient with the TLS partner whose rule it has met on the way in, or must meet on the way out.
+pub(super) fn tls_partners<'t>(
     context: &ListenerContext,
     client: &Client,
-    transaction: &Transaction,
+    transaction: &'t Transaction,
     content: Option<&CheckedContent>,
-) -> BTreeSet<String> {
+) -> Vec<(&'t Mailbox, String)> {
     let queue = context.intake.queue();
     let sender = &transaction.sender;
     let partner = |to: &AcceptedRecipient| match to.right {
@@ -112,5 +111,5 @@ pub(super) fn tls_partners(
             to.mailbox.domain(),
         ),
     };
-    transaction.recipients.iter().filter_map(partner).map(String::from).collect()
+    transaction.recipients.iter().filter_map(|to| Some((&to.mailbox, partner(to)?.to_owned()))).collect()
 }

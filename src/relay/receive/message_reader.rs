@@ -602,8 +602,8 @@ impl IncomingMessage {
         batch.sent_by(content.as_ref().and_then(CheckedContent::outgoing));
         add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, size);
         content.iter().for_each(|content| batch.add(&content.event(id)));
-        for domain in &tls_partners(context, client, &self.transaction, content.as_ref()) {
-            batch.add(&MailEvent::TlsPartner { id, domain });
+        for (to, domain) in tls_partners(context, client, &self.transaction, content.as_ref()) {
+            batch.add(&MailEvent::TlsPartner { id, domain: &domain, recipient: to.into() });
         }
         if let Some(filtered) = filtered {
             filtered.log(context, &mut batch, &self.transaction, (id, &header.message_id, size));

@@ -1,4 +1,4 @@
-//! Pure. The time zone of a domain's digests, which is also that of every reader without one of their own.
+//! Pure. The time zone of a domain's digests, and of every reader without one of their own.
 //!
 //! A new domain gets its administrator's.
 

@@ -1,6 +1,7 @@
 //! Pure. The verdict that a line of a table gives its address, as in Postfix's access(5).
 //!
-//! A list must never get the opposite of a line. So a line with another verdict is left out by name.
+//! A list must never get the opposite of a line. So a line with another verdict is left out by
+//! name.
 
 /// Words that admit mail, and words that stop it, as other products write them.
 const ALLOWING: &str = "ok permit allow allowed allowlist accept accepted approved pass safe safelist trusted \

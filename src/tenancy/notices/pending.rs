@@ -86,7 +86,7 @@ impl Pending {
     fn is_taken(&self, view: &View<'_>, customer: &CustomerId) -> ServiceResult<bool> {
         let call = view.peek(&LastCall::key(customer))?;
         Ok(call.is_some_and(|it| it.failure.is_none() && it.at >= self.made_at)
-            || self.sent().any(|(to, at)| Undelivered::has_arrived(view.queue(), &to, at)))
+            || self.sent().any(|(to, at)| Undelivered::has_arrived(view, &to, at)))
     }
 
     fn is_due(&self, view: &View<'_>, to: &Mailbox) -> bool {

@@ -1,8 +1,8 @@
 //! `demo --keep-running`: customers, accounts and a trickle of mail for a visitor of the panel.
 //!
-//! Its links log in as a superuser, support, a reseller and a customer. With rspamd and clamd, it fills a
-//! quarantine, and prints its digests' links. It also prints a customer's SMTP login. Ctrl-C stops
-//! everything, and removes the files unless `--keep` names a directory.
+//! Its links log in as a superuser, support, a reseller and a customer. With rspamd and clamd, it
+//! fills a quarantine, and prints its digests' links. It also prints a customer's SMTP login.
+//! Ctrl-C stops everything, and removes the files unless `--keep` names a directory.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -126,8 +126,8 @@ fn where_routing_needs_consent_staff_have_no_way_to_a_customers_new_mail() {
         json!({ "hosts": [format!("relay.example:{}", panel.server_port())], "tls": "opportunistic" });
     let set_relay = |api: &Api| api.put(&format!("{}/route", acme.domain_path), relay.clone());
     let set_alias = |api: &Api, main: Value| api.patch(&second, json!({ "alias_of": main }));
-    set_relay(staff).assert_status(403).assert_text("Only the customer");
     set_relay(&own).assert_ok();
+    set_relay(staff).assert_status(403).assert_text("Only the customer");
     set_alias(staff, json!("acme.example")).assert_status(403);
     set_alias(&own, json!("acme.example")).assert_ok();
     set_alias(staff, Value::Null).assert_status(403);
@@ -352,6 +352,6 @@ fn a_virus_is_told_and_without_an_administrator_the_postmaster_hears() {
     let before = panel.mails(ANN).len();
     let list = panel.key(&admin, &[]).get(&format!("{}/quarantine?q=results", acme.path));
     let item = format!("{}/quarantine/{}", acme.path, list.string("/items/0/id"));
-    panel.key(&admin, &[]).delete(&item).assert_ok();
+    panel.key(&admin, &[]).post(&format!("{item}/delete"), Value::Null).assert_ok();
     assert_has(&panel.wait_mail(ANN, before).header, &["was not released"]);
 }

@@ -59,7 +59,7 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
 
     send(&panel, &["a@clinic.example", "b@clinic.example", "d@aerospace.example"]);
     page_with(&support.browser, "Mail flows", "The server cannot be reached");
-    page_with(root, "Mail is accepted, but not delivered", "and 1 other domain");
+    page_with(root, "Mail flows, but needs attention", "and 1 other domain");
     let own = json!(["clinic.example", 2, "unreachable"]);
     let hidden = json!(["aerospace.example", 4, "unreachable"]);
     for node in 1..=3 {
@@ -85,22 +85,18 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     send(&panel, &Vec::from_iter(many.iter().map(String::as_str)));
     root.open("/cluster").assert_text("Waiting now 34").assert_text("Recipients in other domains: 11");
 
-    // Earlier deliveries do not hide a new outage.
     let failing = Customer::start();
     failing.set_down(true);
     panel.nodes.route("clinic.example", failing.address());
     send(&panel, &["a@clinic.example"]);
-    page_with(root, "Mail is accepted, but not delivered", "Delivered 2");
+    page_with(&support.browser, "Mail flows", "a customer's own server");
 
-    // A second domain on that server gets no probe of its own.
-    panel.domain(&clinic, "second.example");
+    // A second domain on that server gets no probe of its own. Earlier deliveries do not hide the outage.
+    panel.customer("Second", "second.example");
     panel.nodes.route("second.example", failing.address());
     send(&panel, &["a@second.example"]);
-    wait_for("its reason", PATIENCE, || {
-        let all = waiting(&unmarked.get("/cluster").json()["mail"]);
-        all.as_array().unwrap().contains(&json!(["second.example", 1, "unreachable"]))
-    });
-    page_with(&support.browser, "Mail flows", "a customer's own server");
+    page_with(&support.browser, "Mail is accepted, but not delivered", "and 1 other domain")
+        .assert_text("Delivered 2");
 }
 
 #[test]

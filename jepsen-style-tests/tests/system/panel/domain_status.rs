@@ -167,7 +167,10 @@ fn mail_waits_for_a_server_that_refuses_addresses_that_it_took() {
         world.expect("refusing", 3, reply);
         assert_eq!(world.check().json()["good"], false);
         let cluster = panel.superuser().browser.open("/cluster");
-        cluster.assert_text("Mail waits for acme.example").assert_text("The server refuses all mail");
+        cluster
+            .assert_text("Mail flows")
+            .assert_text("own server, at acme.example")
+            .assert_text("The server refuses all mail");
         server.set_refusal(command, None);
         world.check();
         world.expect("ok", 0, "Delivering");

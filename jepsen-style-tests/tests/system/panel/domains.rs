@@ -166,7 +166,7 @@ fn removal_loses_and_misdirects_no_mail(panel: &Panel) {
     let our_mx = api.get(&format!("{path}/checks")).string("/mx_records/0/value");
     panel.dns.set(&tenant.domain, "MX", &[&format!("10 {our_mx}")]);
     let form =
-        admin.open(&format!("{path}/settings/remove")).assert_text("2 mailboxes").form("Remove domain");
+        admin.open(&format!("{path}/settings/remove")).assert_text("2 addresses").form("Remove domain");
     admin.submit(form.clone()).assert_status(409).assert_text("still points here");
     admin.submit(form.clone().with("force", "on")).assert_status(409).assert_text("1 message still waits");
 

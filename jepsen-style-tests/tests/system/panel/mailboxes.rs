@@ -323,7 +323,7 @@ fn a_person_is_one_row_and_keeps_the_aliases_on_each_way_out_and_back() {
 
     let read = api.get(&path).json();
     assert_eq!(read["aliases"], aliases);
-    let export = admin.open(&format!("{path}/export")).assert_ok().body;
+    let export = admin.open(&format!("{path}.csv")).assert_ok().body;
     let empty = || api.put(&format!("{path}?force=true"), json!({ "addresses": ["bo"] })).assert_ok();
     empty();
     api.put(&path, json!({ "addresses": read["items"], "aliases": read["aliases"] })).assert_ok();

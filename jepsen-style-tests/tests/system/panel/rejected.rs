@@ -153,7 +153,8 @@ fn p3_rejected_mail_is_listed_with_the_quarantine_and_leaves_only_by_a_decision(
     api.patch(&acme.domain_path, json!({ "keep_rejected": false })).assert_ok();
     let attempts = || panel.server.commands().iter().filter(|it| it.starts_with("RCPT TO:<ann")).count();
     let before = attempts();
-    let page = ann.open(&format!("{list}/{again}")).assert_text("Rejected by your server").assert_text(FULL);
+    let page = ann.open(&format!("{list}/{again}")).assert_text("Rejected by your server");
+    assert!(page.text().contains("Mailbox is full") && !page.text().contains("5.2.2"), "{page}");
     assert!(page.text().contains("Your results") && !page.text().contains("Return to sender"));
     ann.submit(page.form("Deliver again")).assert_ok();
     wait_for("the second rejection", PATIENCE, || {

@@ -378,15 +378,22 @@ fn p5_whoever_sees_no_mail_sees_no_suspended_sender() {
     let mut client = panel.credential(&acme, json!({})).connect(&panel.nodes, 1);
     (0..3).for_each(|_| drop(client.send_as("lawyer@acme.example", "bob@far.example")));
     let suspension = format!("{}/suspensions/{}", acme.path, panel.wait_suspension(&acme));
-    let support = panel.key(&panel.staff("help", &["--support"]), &[]);
-    north.api.get(&suspension).assert_status(404);
+    let unmarked = panel.key(&panel.staff("unmarked", &["--superuser"]), &[]);
+    for api in [&north.api, &unmarked] {
+        // The answer must not confirm a guess.
+        let guess = format!("{}/suspensions/{}", acme.path, "0".repeat(20));
+        assert_eq!(api.get(&suspension).assert_status(403).body, api.get(&guess).body);
+        assert_eq!(api.get(&format!("{}/sending", acme.domain_path)).string("/suspensions/0/id"), "");
+    }
     let [list, activity] = ["suspensions", "activity"].map(|it| format!("{}/{it}", acme.path));
     for path in [list, activity, format!("{}/sending", acme.domain_path)] {
         panel.api().get(&path).assert_text("lawyer@");
-        for api in [&north.api, &support] {
+        for api in [&north.api, &unmarked] {
             assert!(!api.get(&path).assert_ok().body.contains("lawyer@"), "{path}");
         }
     }
+    let page = panel.staff("help", &["--support"]).browser.open(&format!("{}/sending", acme.domain_path));
+    assert!(!page.assert_text("within an hour").body.contains("lawyer@"));
 }
 
 #[test]

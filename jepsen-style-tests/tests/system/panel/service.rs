@@ -28,7 +28,7 @@ fn pages_mails_and_the_manual_carry_the_name_of_the_service() {
 
     let contents = browser.open("/help");
     let topics = Vec::from_iter(contents.links().into_iter().filter(|(_, link)| link.starts_with("/help/")));
-    assert_eq!(topics.len(), 13);
+    assert_eq!(topics.len(), 14);
     let mut pages = Vec::from_iter(topics.iter().map(|(_, link)| browser.open(link).assert_ok()));
     for (_, link) in pages.iter().flat_map(|page| page.links()).filter(|(_, link)| !link.contains(':')) {
         let (path, anchor) = link.split_once('#').unwrap_or((&link, ""));

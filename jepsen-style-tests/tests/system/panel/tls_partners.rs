@@ -63,7 +63,7 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     wait_for("the delivery", PATIENCE, || postfix.maillog().contains("to=<kim@lab.example>"));
 
     for id in [incoming, outgoing] {
-        browser.open(&format!("{log}/{id}")).assert_text("lab.example is a TLS partner");
+        browser.open(&format!("{log}/{id}")).assert_text("because lab.example is a TLS partner");
         assert_has(&panel.logs(), &[&format!("{id}: TLS partner=lab.example")]);
     }
     let preview = json!({ "tls_partners": ["lab.example"] });

@@ -307,8 +307,9 @@ impl Caller {
         view: &View<'_>,
         customer: &CustomerId,
     ) -> ServiceResult<Vec<CredentialInfo>> {
-        let all = view.all(&SendingCredential::prefix(customer))?.into_iter();
-        Ok(all.filter(|it| self.sees_credential(it)).map(|it| self.describe(view, it)).collect())
+        let mut all = view.all(&SendingCredential::prefix(customer))?;
+        all.sort_by_key(|it| (it.name.to_lowercase(), it.created_at));
+        Ok(all.into_iter().filter(|it| self.sees_credential(it)).map(|it| self.describe(view, it)).collect())
     }
 
     fn find_credential(

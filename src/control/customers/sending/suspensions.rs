@@ -21,7 +21,7 @@ const LIMIT_MAX: u32 = 100_000_000;
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Suspension")]
 pub struct SuspensionInfo {
-    /// The id.
+    /// The id. Empty if the sender is hidden from the caller, because it follows from the address.
     pub id: String,
     /// The limit.
     pub limit: Limit,
@@ -81,7 +81,8 @@ impl LimitsUpdate {
 }
 
 fn info(suspension: Suspension, now: Timestamp, sees_senders: bool) -> SuspensionInfo {
-    let id = suspension.id();
+    let id =
+        if sees_senders || !suspension.excess.limit.suspends() { suspension.id() } else { String::new() };
     let suspension = if sees_senders { suspension } else { suspension.without_sender() };
     let reason = suspension.reason();
     let in_force = suspension.is_in_force(now);
@@ -225,7 +226,8 @@ impl Caller {
         let sees_senders = self.sees_senders(view, customer)?;
         let keep = |it: &Suspension| {
             it.is_in_force(view.now())
-                && self.sees_suspension(it, sees_senders)
+                // A domain's page has no cursor, which would give the id away.
+                && self.sees_suspension(it, sees_senders || domain.is_some())
                 && request.matches(if sees_senders { &it.excess.account.sender } else { HIDDEN_SENDER })
                 && domain.is_none_or(|domain| !it.excess.limit.suspends() || it.domain() == domain)
         };
@@ -258,11 +260,12 @@ impl Caller {
         id: &str,
         permission: Permission,
     ) -> ServiceResult<(CustomerId, Suspension)> {
-        let customer = self.principal.customer(view, customer, permission)?.id;
-        let sees_senders = self.sees_senders(view, &customer)?;
+        let customer = self.principal.customer(view, customer, permission)?;
+        let why_hidden = self.principal.why_hidden(view, &customer, Detail::Envelope);
         let found = view
-            .get(&Suspension::prefix(customer.as_str()).key(id))?
-            .filter(|it| self.sees_suspension(it, sees_senders));
-        Ok((customer, found.ok_or(ServiceError::NotFound)?))
+            .get(&Suspension::prefix(customer.id.as_str()).key(id))?
+            .filter(|it| self.sees_suspension(it, why_hidden.is_none()));
+        let refusal = || why_hidden.map_or(ServiceError::NotFound, |why| ServiceError::Forbidden(why.into()));
+        Ok((customer.id, found.ok_or_else(refusal)?))
     }
 }

@@ -50,7 +50,7 @@ async fn show(cx: Context) -> PageResult {
             (ui::callout(Tone::Bad, html! {
                 p { strong { "Some outgoing mail is stopped." } }
                 ul { @for it in &sending.suspensions {
-                    li { a href=(suspensions::path(&cx, &it.id)) { (it.reason) } }
+                    li { @if it.id.is_empty() { (it.reason) } @else { a href=(suspensions::path(&cx, &it.id)) { (it.reason) } } }
                 } }
             }))
         } @else if sending.limits.customer_per_day == 0 {

@@ -1,4 +1,4 @@
-//! Replicates the attempts at customers' test mails, the bounces of the panel's mail, and the arrival of notices.
+//! Replicates what becomes of the panel's mail: attempts at test mails, bounces, and arrivals.
 //!
 //! An attempt is noted before its result is settled. A leader that dies in between leaves the mail
 //! queued, so the next leader's attempt is noted instead.

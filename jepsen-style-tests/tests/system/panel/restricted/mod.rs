@@ -255,7 +255,7 @@ impl World {
             (format!("{claim}/dkim"), Value::Null),
             (
                 format!("{base}/credentials"),
-                json!({ "name": "Exchange", "kind": "network", "networks": ["192.0.2.7"] }),
+                json!({ "name": format!("Exchange {}", crawler.answers.len()), "kind": "network", "networks": ["192.0.2.7"] }),
             ),
             (format!("{claim}/route/check"), Value::Null),
             (format!("{claim}/route/test-mail"), json!({ "to": format!("design@{DOMAIN}") })),
