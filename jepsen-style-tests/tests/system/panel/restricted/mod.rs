@@ -243,6 +243,11 @@ impl World {
         let claim = format!("{base}/domains/{DOMAIN}");
         let twin = |restricted| json!({ "name": NAME, "domain": DOMAIN, "administrator": ADMINISTRATOR, "restricted": restricted });
         let hosts = [format!("relay.example:{}", self.panel.server_port())];
+        // An earlier reader's credential would be listed in the order of the random ids.
+        let credentials = format!("{base}/credentials");
+        if let Some(id) = self.panel.api().get(&credentials).json()["items"][0]["id"].as_str() {
+            self.panel.api().delete(&format!("{credentials}/{id}")).assert_ok();
+        }
         let created = crawler.note("POST", api.post("/customers", twin(false)));
         for (path, body) in [
             ("/customers".into(), twin(true)),
@@ -253,10 +258,7 @@ impl World {
             (format!("{claim}/filter/digests"), Value::Null),
             (format!("{claim}/senders"), json!({ "sender": "far.example", "action": "block" })),
             (format!("{claim}/dkim"), Value::Null),
-            (
-                format!("{base}/credentials"),
-                json!({ "name": format!("Exchange {}", crawler.answers.len()), "kind": "network", "networks": ["192.0.2.7"] }),
-            ),
+            (credentials, json!({ "name": "Exchange", "kind": "network", "networks": ["192.0.2.7"] })),
             (format!("{claim}/route/check"), Value::Null),
             (format!("{claim}/route/test-mail"), json!({ "to": format!("design@{DOMAIN}") })),
         ] {
