@@ -154,6 +154,9 @@ fn print(mail: &str, ServiceKeys { keys, why_unsigned, .. }: &ServiceKeys) {
         None if keys.iter().any(|key| key.state == KeyState::Active && key.published == Some(false)) => {
             println!("{mail} gets a signature that receivers cannot verify.");
         }
+        None if keys.iter().any(|key| key.state == KeyState::Active && key.published.is_none()) => {
+            println!("{mail} is signed, but DNS does not say whether receivers can verify that.");
+        }
         None => println!("{mail} is signed."),
     }
     for key in keys {

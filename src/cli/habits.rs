@@ -69,6 +69,15 @@ fn answer_to_misplaced_word(words: &[&str]) -> Option<String> {
         ["queue", "requeue", ..] => {
             Some("there is no command `queue requeue`; use `holdfast queue retry`".into())
         }
+        ["queue", "cat", ..] => {
+            Some("no command shows a message's text; use `holdfast queue show ID`".into())
+        }
+        ["queue", "-p", ..] => Some("list the queue with `holdfast queue list`".into()),
+        ["queue", "-f", ..] => Some("retry the queue with `holdfast queue flush`".into()),
+        ["route", "show", ..] => Some("there is no command `route show`; use `holdfast route list`".into()),
+        ["route", ..] if words.iter().any(|it| it.starts_with("--relayhost")) => {
+            Some("name a relay host like this: `holdfast route set '*' --to HOST:PORT`".into())
+        }
         ["route", "set" | "add", domain, host, ..] if is_value(domain) && is_value(host) => {
             Some(format!("name the host by an option: `holdfast route set {domain} --to HOST:PORT`"))
         }
@@ -112,6 +121,7 @@ fn a_value_without_its_option_is_answered_with_the_option() {
     assert!(answer("route add a.example smtp:[192.0.2.1]:25").unwrap().contains("set a.example --to"));
     assert!(answer("dkim new a.example").unwrap().contains("new --domain a.example"));
     assert!(answer("queue requeue ALL").unwrap().contains("queue retry"));
+    assert!(answer("route set a.example --relayhost=b.example").unwrap().contains("--to"));
     for valid in ["route set a.example --mx", "route set --to b.example a.example", "dkim revoke mail"] {
         assert_eq!(answer(valid), None);
     }

@@ -371,6 +371,7 @@ impl Reload {
         let mut waiting = waiting(&self.config, new);
         let mut contexts: BTreeMap<SocketAddr, ListenerContext> = contexts.into_iter().collect();
         for (address, listener) in &self.listeners {
+            listener.get().intake.forget_signing_failure();
             match contexts.remove(address) {
                 Some(context) if lost_name_servers => {
                     let old = listener.get();

@@ -275,6 +275,19 @@ pub fn days(
     Ok(all)
 }
 
+/// True if the domain has received mail since `since`, or may have without being counted.
+pub fn may_have_received(
+    view: &View<'_>,
+    customer: &CustomerId,
+    domain: &str,
+    since: Timestamp,
+) -> ServiceResult<bool> {
+    let today = view.now().0 / DAY_S;
+    let first = (since.0 / DAY_S).max(today.saturating_sub(KEPT_DAYS));
+    let days = days(view, customer, domain, first, today)?;
+    Ok(!has_room(view) || days.iter().any(|day| day.get(Measure::Received) > 0))
+}
+
 /// Adds a node's counts of one domain.
 pub fn add(
     tx: &mut Transaction<'_>,

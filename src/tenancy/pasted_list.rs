@@ -124,7 +124,7 @@ impl Pasted {
     /// Names the lines that have another verdict, if there are any.
     pub fn contradiction(&self) -> Option<String> {
         let named = named(Vec::from_iter(&self.contrary));
-        let remedy = "Paste them again, and press the other button.";
+        let remedy = "To add them, paste the addresses alone.";
         named.map(|it| format!("We left out these lines, because they say otherwise: {it}. {remedy}"))
     }
 

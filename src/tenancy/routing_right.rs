@@ -10,15 +10,16 @@
 //! | staff and resellers | all, while the customer lets them read its mail |
 //! | whoever has verified a new domain | its first destination, and its first list |
 //!
-//! A new domain has no mail to protect. A first destination that has failed its check, and has
-//! never taken mail, can be corrected for a week. A change outlasts the consent under which it was
-//! made.
+//! A new domain has no mail to protect, so the right to its first list ends with its first message.
+//! A first destination that has failed its check, and has never taken mail, can be corrected for a
+//! week. A change outlasts the consent under which it was made.
 
 use super::activity::ActorKind;
-use super::counts::DAY_S;
+use super::counts::{self, DAY_S};
 use super::customer::Customer;
 use super::domain::{Domain, Setup};
 use super::error::{ServiceError, ServiceResult};
+use super::filter::place;
 use super::ids::PersonId;
 use super::last_results::Watch;
 use super::permission::Detail;
@@ -79,8 +80,16 @@ pub fn is_first_destination(view: &View<'_>, caller: &Principal, claim: &Domain)
         && claim.proven_at.is_some_and(|at| view.now() < at.plus(CORRECTION_S)))
 }
 
-/// True if the caller would load the domain's first list, or finish loading it.
-pub fn is_first_list(view: &View<'_>, caller: &Principal, claim: &Domain) -> bool {
-    setup(caller, claim).is_some_and(|it| !it.had_list)
-        && view.queue().list_for(&claim.name).is_none_or(|list| !list.is_enforced)
+/// True if the caller would load the domain's first list, or finish loading it, before any mail has come.
+pub fn is_first_list(view: &View<'_>, caller: &Principal, claim: &Domain) -> ServiceResult<bool> {
+    let is_first = setup(caller, claim).is_some_and(|it| !it.had_list)
+        && view.queue().list_for(&claim.name).is_none_or(|list| !list.is_enforced);
+    let Some(proven_at) = claim.proven_at.filter(|_| is_first) else { return Ok(false) };
+    // The list also serves the domain's alias domains.
+    for member in place::family(view, &place::quarantine_owner_of(claim)) {
+        if counts::may_have_received(view, &claim.customer, &member.domain, proven_at)? {
+            return Ok(false);
+        }
+    }
+    Ok(!has_earlier_mail(view, claim)?)
 }

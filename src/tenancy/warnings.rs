@@ -4,6 +4,7 @@ use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::quarantine::{Position, QuarantineOwner};
 use holdfast_core::queue::tables::mailboxes::MailboxList;
 use holdfast_core::queue::tables::routes::TlsPolicy;
+use holdfast_core::queue::tls_partners::TlsPartners;
 use holdfast_core::text::thousands;
 
 use super::activity;
@@ -271,6 +272,18 @@ pub fn of_new_alias(view: &View<'_>, owner: &QuarantineOwner, main: &str) -> Ser
         (count > 0, own_settings),
     ];
     Ok(cases.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text).collect())
+}
+
+/// Warns of the partners in `old` that `new` no longer covers.
+pub fn of_partners(old: &TlsPartners, new: &TlsPartners) -> Option<String> {
+    let gone = Vec::from_iter(old.iter().filter(|it| new.covering(it).is_none()));
+    let more = if gone.len() > SHOWN_MAX { ", …" } else { "" };
+    (!gone.is_empty()).then(|| {
+        format!(
+            "Mail to and from {}{more} may then travel unencrypted. That includes mail which waits for TLS.",
+            gone[..gone.len().min(SHOWN_MAX)].join(", ")
+        )
+    })
 }
 
 /// Warns of the end of an alias.

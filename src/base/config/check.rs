@@ -325,6 +325,9 @@ fn check_networks(key: &'static str, list: &[String]) -> Result<(), InvalidSetti
                     "is an IPv4 network in IPv6 form; list only the IPv4 network"
                 }
                 _ if text.starts_with('[') => "has brackets; write it like ::1/128",
+                _ if text.contains(":/") || text.starts_with(['/', '$']) => {
+                    "is a table or variable of Postfix; list the networks themselves"
+                }
                 _ if text.starts_with('!') => {
                     "is an exclusion, which a list cannot have; list the other networks"
                 }

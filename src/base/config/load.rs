@@ -47,6 +47,9 @@ impl Config {
     /// [`ConfigError`] names file, line and remedy.
     pub fn load(file: &Path) -> Result<Config, ConfigError> {
         let name = file.display().to_string();
+        if file.is_dir() {
+            return Err(ConfigError(format!("{name} is a folder; name the configuration file in it")));
+        }
         let text = std::fs::read_to_string(file).map_err(|why| ConfigError(format!("{name}: {why}")))?;
         let base = file.parent().unwrap_or(Path::new("."));
         Config::parse(&name, &text, base)

@@ -4,6 +4,11 @@
 pub(super) const COUNTERPARTS: &[(&[&str], &str)] = &[
     (&["mynetworks", "mynetworks_style"], "in [smtp], set relay_networks = [\"10.20.0.0/24\"]"),
     (&["myhostname", "smtpd_banner"], "in [smtp], set hostname = \"mx1.example.org\""),
+    (&["mydomain"], "delete the line; each domain that you relay for gets a route"),
+    (
+        &["smtpd_helo_required", "smtpd_helo_restrictions", "smtpd_sender_restrictions"],
+        "delete the line; against spam, set block_lists in [smtp], or use the filter",
+    ),
     (&["inet_interfaces"], "in [smtp], set listen = [\"0.0.0.0:25\"]"),
     (&["inet_protocols", "smtp_address_preference"], "in [delivery], set address_family = \"ipv4\""),
     (&["message_size_limit"], "in [smtp], set max_message_bytes = \"50MiB\""),

@@ -118,6 +118,6 @@ pub(super) fn remedy(text: &str, number: usize) -> Option<Remedy> {
     let is_postfix =
         ["smtp_", "smtpd_", "postscreen_", "virtual_"].iter().any(|start| name.starts_with(start));
     is_postfix.then(|| {
-        Remedy::Misplaced(format!("{name} is Postfix's name; \"Coming from Postfix\" in the manual has ours"))
+        Remedy::Misplaced(format!("{name} is Postfix's name, and we have no such setting; see \"What is absent\" in \"Coming from Postfix\""))
     })
 }

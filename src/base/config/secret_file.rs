@@ -19,7 +19,10 @@ pub const TABLE_TYPE_REMEDY: &str = "name the table's source file alone, without
 
 /// True if there is no such file, and its path is written as a Postfix table's: `hash:/etc/postfix/users`.
 pub fn has_table_type(file: &Path) -> bool {
-    file.to_string_lossy().contains(":/") && !file.exists()
+    let is_type = |it: &str| !it.is_empty() && it.chars().all(|c| c.is_ascii_alphabetic());
+    // A relative path has been joined to a folder by now.
+    let starts_with_type = |part: &str| part.split_once(':').is_some_and(|(start, _)| is_type(start));
+    file.to_string_lossy().split('/').any(starts_with_type) && !file.exists()
 }
 
 /// Reads the file that a setting names.

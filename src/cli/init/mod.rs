@@ -173,7 +173,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if options.has_bundles() {
         bundle::write_all(&options.dir, &Vec::from_iter(nodes.iter().map(|n| n.id)))?;
     }
-    println!("cluster {cluster}: wrote {} configuration files to {}", nodes.len(), options.dir.display());
+    let files = holdfast_core::text::counted(nodes.len() as u64, "configuration file");
+    println!("cluster {cluster}: wrote {files} to {}", options.dir.display());
     if nodes.len() == 1 {
         eprintln!("holdfast: warning: {ONE_NODE}");
     }

@@ -384,7 +384,9 @@ impl Caller {
                     "Noted that the server takes mail from others too"
                 });
             }
+            let ShownSettings(was) = ShownSettings::of(tx, &access.domain);
             let (settings, changes) = self.write_settings(tx, &access, &update.settings)?;
+            let warnings = Vec::from_iter(self.after_partners(tx, &access, &was, &settings.0)?);
             acts.extend(changes.iter().map(String::as_str));
             if !acts.is_empty() {
                 // A change of the alias has just written this field.
@@ -396,7 +398,7 @@ impl Caller {
                 let topic = if is_routine { Topic::Domains } else { Topic::Access };
                 self.record(tx, ActivityKind::Change, access.event(acts.join(". ")).under(topic));
             }
-            let mut info = DomainInfo { settings, ..self.domain_info(tx, &claim)? };
+            let mut info = DomainInfo { settings, warnings, ..self.domain_info(tx, &claim)? };
             if info.proven {
                 let list =
                     tx.queue().mailbox_lists().get(info.settings.0.alias_of.as_ref().unwrap_or(&claim.name));

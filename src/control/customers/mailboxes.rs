@@ -314,9 +314,7 @@ impl Caller {
             // An export that comes back changes nobody's addresses.
             let is_same = !links_new_name
                 && in_background(move || stored.links()).await??.by_name == regrouping.links.by_name;
-            if !is_same
-                && !self.service.view(|view| routing_right::is_first_list(view, &self.principal, domain))
-            {
+            if !is_same && !self.read(|view| routing_right::is_first_list(view, &self.principal, domain))? {
                 self.read(|view| self.require_may_route(view, customer))?;
             }
             planned.plan.warnings.extend(warnings::of_regrouping(&owner, &regrouping));

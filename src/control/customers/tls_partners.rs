@@ -1,10 +1,11 @@
-//! Shows whom it would affect if a domain required TLS with some partners.
+//! Shows whom it would affect if a domain required TLS with some partners, or no longer did.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_authentication::author::is_within;
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::message::TlsRequest;
 use holdfast_core::queue::tls_partners::TlsPartners;
 use holdfast_relay::deliver::host::candidate::{Host, ResolveError};
@@ -12,7 +13,9 @@ use holdfast_relay::deliver::host::next_hop::{NextHop, outgoing_hop};
 use holdfast_tenancy::activity::ActivityKind;
 use holdfast_tenancy::last_results::without_addresses;
 use holdfast_tenancy::route::CHECKS;
-use holdfast_tenancy::{Permission, ServiceError, ServiceResult, sentence};
+use holdfast_tenancy::{
+    DomainAccess, Permission, ServiceError, ServiceResult, Transaction, outbox, sentence, warnings,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -153,5 +156,32 @@ impl Caller {
             }
         }
         Ok(mail)
+    }
+}
+
+impl Caller {
+    /// Returns the warning of a change that removes partners. The administrators hear of a provider's.
+    pub(super) fn after_partners(
+        &self,
+        tx: &mut Transaction<'_>,
+        access: &DomainAccess,
+        was: &DomainSettings,
+        now: &DomainSettings,
+    ) -> ServiceResult<Option<String>> {
+        let warning = warnings::of_partners(&was.tls_partners, &now.tls_partners);
+        if let Some(warning) = warning.as_ref().filter(|_| !self.speaks_for_customer()) {
+            let DomainAccess { customer, domain } = access;
+            let text = format!(
+                "{} has removed TLS partners of {}. {warning}\n\n\
+                 If you did not expect that, add them again:\n{}/customers/{}/domains/{}/tls-partners\n",
+                self.principal.actor.name,
+                domain.name,
+                self.service.settings().site.url,
+                customer.id,
+                domain.name,
+            );
+            outbox::tell_administrators(tx, customer, &domain.name, "A TLS partner was removed", &text)?;
+        }
+        Ok(warning)
     }
 }

@@ -94,11 +94,10 @@ impl Operations {
     }
 
     /// Returns the destination of a domain's mail for each kind of TLS that a message may ask for.
-    pub(super) fn destinations_of(&self, domain: &str) -> [DestinationId; 4] {
+    pub(super) fn destinations_of(&self, domain: &str) -> [DestinationId; TlsRequest::DISTINCT.len()] {
         let queue = lock(&self.queue);
         let route = queue.route(domain).and_then(|(_, entry)| entry.route.as_ref());
-        [TlsRequest::None, TlsRequest::Required, TlsRequest::Waived, TlsRequest::Encrypted]
-            .map(|tls| next_hop_under(route, domain, tls).destination)
+        TlsRequest::DISTINCT.map(|tls| next_hop_under(route, domain, tls).destination)
     }
 }
 

@@ -39,6 +39,7 @@ use holdfast_core::queue::tables::routes::{RouteChange, TlsMin, TlsPolicy};
 use holdfast_relay::deliver::host::next_hop::pending_under;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
 use holdfast_tenancy::alias;
+use holdfast_tenancy::domain::Owner;
 use serde::{Deserialize, Serialize};
 
 use super::audit_recorder::Act;
@@ -108,6 +109,7 @@ impl RouteSet {
             (RouteNote::LoginUnverified, has_login(now) && !verifies),
             (RouteNote::TlsMinOpportunistic, wants_13 && now.tls == TlsPolicy::Opportunistic),
             (RouteNote::TlsMinWithoutTls, wants_13 && now.tls == TlsPolicy::None),
+            (RouteNote::NeedsFilter, !now.filter && now.changes_filter_option(old)),
         ];
         let notes = notes.into_iter().filter_map(|(note, applies)| applies.then_some(note)).collect();
         RouteSet { was, now: DomainRoute { domain: domain.into(), route: Some(now.clone()) }, notes }
@@ -137,6 +139,10 @@ pub enum RouteNote {
     TlsMinOpportunistic,
     /// TLS 1.3 is the minimum, and TLS is off.
     TlsMinWithoutTls,
+    /// An option of the filter has changed, and the filter is off.
+    NeedsFilter,
+    /// Waiting mail may be read, and nobody can log in for this domain.
+    NoReaders,
     /// The limit of connections is below this number of clusters, each of which may open one.
     LimitBelowClusters(usize),
 }
@@ -158,6 +164,8 @@ impl fmt::Display for RouteNote {
                 "a host has a login, which is sent only after its certificate is verified: use --tls verify"
             }
             Self::LoginUnused(warning) => warning,
+            Self::NeedsFilter => "the filter's options have no effect until you add --filter",
+            Self::NoReaders => "--read-waiting has no effect: it is for the domains that the panel manages",
             Self::NoClientCertificate => "mail waits until [delivery] client_cert and client_key are set",
             Self::NoFullScanner => {
                 "mail is scanned with the profile `local` until [filter] full names a scanner"
@@ -291,6 +299,8 @@ impl Operations {
         let was = entry.map(|entry| DomainRoute { domain: domain.into(), route: entry.route });
         let mut set = RouteSet::new(domain, was, &route, update, &|route| self.has_login(route));
         set.notes.extend(self.notes_on_node_file(domain, &route));
+        let has_owner = || lock(&self.queue).records().get(Owner::key(domain).as_str()).is_some();
+        set.notes.extend((route.read_waiting && !has_owner()).then_some(RouteNote::NoReaders));
         let clusters = Some(lock(&self.queue)).filter(|queue| !queue.may_borrow());
         let clusters = clusters.and_then(|it| Some(it.fleet()?.others_delivering().count() + 1)).unwrap_or(1);
         let is_below = route.limits.connections.is_some_and(|max| (max.get() as usize) < clusters);

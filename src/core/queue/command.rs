@@ -251,7 +251,7 @@ impl Command {
             Command::Settings { step } => step.required_tags(),
             _ => Tags::new(),
         };
-        tags.extend(self.envelope().iter().flat_map(|envelope| envelope.extensions.tagged.tags()));
+        tags.extend(self.envelope().iter().flat_map(|envelope| envelope.required_tags()));
         tags
     }
 

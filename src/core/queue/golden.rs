@@ -113,6 +113,12 @@ fn encrypted() -> Envelope {
     Envelope { extensions, ..message().envelope }
 }
 
+/// An envelope that takes the tag of TLS partners.
+fn to_partner() -> Envelope {
+    let extensions = Extensions { tls: TlsRequest::Partner, ..extended().extensions };
+    Envelope { extensions, ..message().envelope }
+}
+
 fn pause() -> RoutePause {
     RoutePause { because: "migration".into(), by: "oncall".into(), since_unix_s: 1_790_000_000 }
 }
@@ -211,6 +217,7 @@ fn golden_commands() {
         ("level", Command::Level { level: 3 }),
         ("accept-4", Command::Accept { id, envelope: extended(), size, pieces: vec![] }),
         ("accept-7", Command::Accept { id, envelope: encrypted(), size, pieces: vec![] }),
+        ("accept-partner", Command::Accept { id, envelope: to_partner(), size, pieces: vec![] }),
         ("settle-4", Command::Settle { outcomes: late, dsn: None }),
         ("mailboxes-add", mailboxes(ListChange::Add(vec!["ann".into(), String::new()]))),
         ("mailboxes-remove", mailboxes(ListChange::Remove(vec!["ann".into()]))),

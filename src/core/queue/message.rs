@@ -34,6 +34,7 @@ use super::outgoing::Outgoing;
 use super::quarantine::judgement::{Class, Judged, Judgement, QuarantineOwner};
 use super::quarantine::options::Days;
 use super::rejections::{Rejection, RejectionState};
+use super::settings::PARTNERS_TAG;
 use super::tables::row_codec::{decode_row, encode_row, row_level};
 use super::tagged::{Tag, tagged};
 use crate::smtp::address::{Mailbox, ReversePath};
@@ -181,11 +182,20 @@ pub enum TlsRequest {
     Encrypted,
     /// Both `Required` and `Encrypted`.
     Strict,
-    /// The recipient is a TLS partner of the sender's domain. Delivery derives it, and no envelope has it.
+    /// The recipient is a TLS partner of the sender's domain. Only a DSN stores it, with [`PARTNERS_TAG`].
     Partner,
 }
 
 impl TlsRequest {
+    /// The requests that have a destination of their own. `Strict` shares that of `Required`.
+    pub const DISTINCT: [TlsRequest; 5] =
+        [Self::None, Self::Required, Self::Waived, Self::Encrypted, Self::Partner];
+
+    /// True if the message never goes in the clear, whatever its sender has asked for.
+    pub fn forbids_plaintext(self) -> bool {
+        matches!(self, TlsRequest::Encrypted | TlsRequest::Strict | TlsRequest::Partner)
+    }
+
     /// True if the sender used `REQUIRETLS`.
     pub fn is_required(self) -> bool {
         matches!(self, TlsRequest::Required | TlsRequest::Strict)
@@ -382,11 +392,15 @@ impl Envelope {
         match is_ascii && self.extensions == Extensions::default() {
             true => feature_level::OLDEST,
             false if self.extensions.guarded => feature_level::GUARDED_ROUTES,
-            false if matches!(self.extensions.tls, TlsRequest::Encrypted | TlsRequest::Strict) => {
-                feature_level::OUTBOUND_TLS
-            }
+            false if self.extensions.tls.forbids_plaintext() => feature_level::OUTBOUND_TLS,
             false => feature_level::EXTENSIONS,
         }
+    }
+
+    /// Lists the tags that every member must know.
+    pub fn required_tags(&self) -> impl Iterator<Item = Tag> {
+        let of_partner = (self.extensions.tls == TlsRequest::Partner).then_some(PARTNERS_TAG);
+        self.extensions.tagged.tags().chain(of_partner)
     }
 
     /// Returns the mark of mail that a customer sends through us.

@@ -18,6 +18,8 @@ use super::tls_partners::TlsPartners;
 pub const FILTER_TAG: Tag = Tag(16);
 /// The last tag of the settings that [`DomainSettings::with_protection`] changes, or that came with them.
 pub const PROTECTION_TAG: Tag = Tag(32);
+/// The tag of `tls_partners`.
+pub const PARTNERS_TAG: Tag = Tag(35);
 
 settings! {
     /// A domain's route, and all other settings that decide about its mail.
@@ -45,7 +47,7 @@ settings! {
         /// before that character is listed. Choose what the domain's mail server uses.
         10 subaddress_delimiter: Delimiter => Some("Subaddress delimiter"),
         /// Lets mail wait while the hosts refuse even addresses that they took before, instead of
-        /// returning it. Customers' domains always have that.
+        /// returning it. The domains that the panel manages always have that.
         11 wait_if_refused: bool => None,
         /// The IP versions by which the hosts are reached. With auto, the configuration file decides.
         12 address_family: AddressFamily => None,
@@ -97,14 +99,13 @@ settings! {
         30 banned_extensions: Option<BannedExtensions> => None,
         /// The treatment of newsletters and advertising from proven senders.
         31 bulk: Treatment => None,
-        /// Quarantines mail from outside that claims one of the customer's own domains without
+        /// Quarantines mail from outside that claims one of your own domains without
         /// SPF or DKIM, whatever their DMARC policy says.
         32 protect_own_domains: bool => None,
         /// Keeps the mail that the domain's server rejects, except for unknown recipients, until
         /// somebody has it delivered again. It is returned at the end of its lifetime.
         33 keep_rejected: bool => Some("Keep rejected mail"),
-        /// Lets a customer's people read the domain's waiting mail in the panel. Staff and resellers
-        /// never can.
+        /// Lets the domain's own people read its waiting mail in the panel. Nobody else can.
         34 read_waiting: bool => Some("Read waiting mail"),
         /// The domains whose mail is always encrypted, with their subdomains. Their plaintext is deferred,
         /// and this domain's mail to them waits for TLS with a valid certificate.
@@ -192,6 +193,13 @@ impl DomainSettings {
     pub fn required_tags(&self) -> Tags {
         let of_variant = (self.dmarc == DmarcAction::Quarantine).then_some(FILTER_TAG);
         self.changed().map(|setting| setting.tag).chain(of_variant).collect()
+    }
+
+    /// True if a setting that only the filter reads differs from `before`, and from its default.
+    pub fn changes_filter_option(&self, before: Option<&DomainSettings>) -> bool {
+        let is_of_filter = |tag: Tag| matches!(tag.0, 17..=24 | 28..=32);
+        let is_new = |it: &NamedSetting<Self>| before.is_none_or(|before| it.get(before) != it.get(self));
+        self.changed().any(|it| is_of_filter(it.tag) && is_new(it))
     }
 
     /// Makes a domain whose filter was just turned off a pass-through: nothing delays its mail or keeps it back.

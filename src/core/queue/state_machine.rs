@@ -174,7 +174,7 @@ impl Queue {
     ) -> Result<(), CommandResult> {
         // `admit` checks this too, but may have seen an outdated state.
         if envelope.required_level() > self.level()
-            || envelope.extensions.tagged.tags().any(|tag| !self.tags().contains(&tag))
+            || envelope.required_tags().any(|tag| !self.tags().contains(&tag))
         {
             return Err(CommandResult::LevelTooLow);
         }

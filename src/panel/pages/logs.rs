@@ -69,7 +69,9 @@ async fn list(cx: Context) -> PageResult {
     let is_narrowed = ["q", "domain", "outcome", "direction", "from", "to"]
         .iter()
         .any(|it| !cx.query(it).trim().is_empty());
-    let page = match cx.caller()?.logs(cx.param("customer"), &query).await {
+    let found = cx.caller()?.logs(cx.param("customer"), &query).await;
+    let has_searched = found.is_ok();
+    let page = match found {
         Err(error @ ServiceError::Invalid(_)) => cx.reject(error).map(|()| LogPage::default())?,
         page => page?,
     };
@@ -78,6 +80,7 @@ async fn list(cx: Context) -> PageResult {
         (ui::card("", html! {
             (search(&cx)?)
             @if !page.items.is_empty() { (ui::table("Log", &["Recipient", "Sender", "Direction", "Outcome", "Time"], page.items.iter().map(|item| row(&cx, item)).collect())) }
+            @else if !has_searched { a href=(cx.path()) { "Show all mail" } }
             @else if page.next.is_some() { (ui::empty("Nothing found so far", html! { "The next page searches older mail." })) }
             @else if is_narrowed {
                 (ui::empty("No mail matches", html! {
@@ -258,7 +261,9 @@ fn summary(cx: &Context, story: &LogStory) -> Markup {
 async fn show(cx: Context) -> PageResult {
     let story = cx.caller()?.log_story(cx.param("customer"), cx.param("message")).await?;
     let receipt = realm::path(&cx, &format!("logs/{}/receipt", story.id));
-    let is_shown = |it: &&LogStep| !it.is_internal && (cx.is_for_administrator() || it.step != "note");
+    // These steps say nothing without their technical text.
+    let is_technical = |it: &LogStep| matches!(&*it.step, "note" | "judged");
+    let is_shown = |it: &&LogStep| !it.is_internal && (cx.is_for_administrator() || !is_technical(it));
     let way = html! {
         ol.timeline {
             @for it in story.steps.iter().filter(is_shown) { (step(&cx, it, false)) }

@@ -375,10 +375,9 @@ async fn confirm(cx: Context) -> PageResult {
 
 fn confirmation(plan: &MailboxPlan) -> String {
     match plan.before {
-        0 if plan.addressees.is_some() => {
-            format!("Added {} addresses. Start shows your next step.", ui::number(plan.after as u64))
-        }
-        0 => format!("Added {}. Start shows your next step.", mailboxes(plan.after)),
+        // The page counts a person's addresses as one mailbox.
+        0 if plan.after == 1 => "Added 1 address. Start shows your next step.".into(),
+        0 => format!("Added {} addresses. Start shows your next step.", ui::number(plan.after as u64)),
         _ => format!("{}.", plan.summary()),
     }
 }

@@ -1,10 +1,10 @@
-//! The page of the domains with which mail is always encrypted. New ones are previewed first.
+//! The page of the domains with which mail is always encrypted. A change is reviewed first.
 
 use holdfast_control::customers::tls_partners::{PREVIEWED_MAX, PartnerPreview};
 use holdfast_core::queue::tables::routes::TlsPolicy;
 use holdfast_core::queue::tls_partners::TlsPartners;
 use holdfast_core::text::counted;
-use holdfast_tenancy::{Permission, Version, Versioned, sentence};
+use holdfast_tenancy::{Permission, Version, Versioned, sentence, warnings};
 
 use super::domains::{DOMAIN, alias_note, below, place, save_named};
 use crate::prelude::*;
@@ -36,7 +36,7 @@ async fn show(cx: Context) -> PageResult {
             li { "Mail from a partner that is not encrypted is deferred. Its server tries again for some days, and then returns it." }
             li { "Mail that you send to a partner through us waits until its server encrypts, with a valid certificate." }
         }
-        p.small.muted { "We go by the envelope sender. If a partner sends through a mailing service, list that service's domain too." }
+        p.small.muted { "We go by the envelope sender. If a partner sends through a mailing service, list that service's domain too. A bounce names no sender, so the rule cannot cover theirs." }
     };
     let body = html! {
         @if !partners.is_empty() && matches!(settings.tls, TlsPolicy::None | TlsPolicy::Opportunistic) {
@@ -66,17 +66,30 @@ async fn preview_or_save(cx: &Context) -> PageResult {
     let wanted =
         TlsPartners::parse(cx.field(FIELD)).map_err(|why| Failure::invalid(FIELD, sentence(&why)))?;
     let new = Vec::from_iter(wanted.iter().filter(|it| present.covering(it).is_none()).map(String::from));
-    let Some(version) = cx.version().filter(|_| !new.is_empty() && !cx.checked("confirmed")) else {
+    let removal = warnings::of_partners(&present, &wanted);
+    let needs_review = (!new.is_empty() || removal.is_some()) && !cx.checked("confirmed");
+    let Some(version) = cx.version().filter(|_| needs_review) else {
         save_named(cx, &[FIELD]).await?;
         return Reply::redirect(cx.path()).notice("The partners are saved.").ok();
     };
     let (first, rest) = new.split_at(new.len().min(PREVIEWED_MAX));
-    let preview = caller.preview_partners(customer, name, first).await?;
-    review(cx, &version, &preview.items, rest).ok()
+    let previews = match first {
+        [] => Vec::new(),
+        _ => caller.preview_partners(customer, name, first).await?.items,
+    };
+    review(cx, &version, &previews, rest, removal).ok()
 }
 
-fn review(cx: &Context, version: &Version, partners: &[PartnerPreview], unchecked: &[String]) -> Screen {
+fn review(
+    cx: &Context,
+    version: &Version,
+    partners: &[PartnerPreview],
+    unchecked: &[String],
+    removal: Option<String>,
+) -> Screen {
+    let label = if partners.is_empty() { "Stop requiring TLS" } else { "Require TLS" };
     let body = html! {
+        (ui::warnings(removal.as_slice()))
         @for partner in partners { (ui::card(&partner.domain, ui::facts(vec![("Mail from them", incoming(partner)), ("Mail to them", outgoing(partner))]))) }
         @if !unchecked.is_empty() {
             (ui::callout(Tone::Warn, html! { "We check " (PREVIEWED_MAX) " partners at a time. These are saved unchecked: " (unchecked.join(", ")) "." }))
@@ -84,7 +97,7 @@ fn review(cx: &Context, version: &Version, partners: &[PartnerPreview], unchecke
         (cx.form(cx.path()).version(version).post(html! {
             (ui::hidden(FIELD, cx.field(FIELD)))
             (ui::hidden("confirmed", "on"))
-            (ui::actions(html! { (ui::submit("Require TLS")) (ui::link_button(cx.path(), "Cancel")) }))
+            (ui::actions(html! { (ui::submit(label)) (ui::link_button(cx.path(), "Cancel")) }))
         }))
     };
     Screen::new("Who would be affected", body).lead("Nothing changes until you confirm.")
@@ -97,10 +110,10 @@ fn incoming(partner: &PartnerPreview) -> Markup {
     let unencrypted: u64 = mail.unencrypted.values().sum();
     html! {
         @if unencrypted > 0 {
-            p { (ui::badge(Tone::Warn, "Would be deferred")) " " (unencrypted) " of their last " (counted(mail.received, "message")) " came unencrypted, from:" }
+            p { (ui::badge(Tone::Warn, "Would be deferred")) " " "We found " (counted(mail.received, "message")) " from them. " (unencrypted) " came unencrypted, from:" }
             ul.plain { @for (sender, count) in &mail.unencrypted { li { (ui::address(sender)) span.muted { " (" (count) ")" } } } }
         } @else if mail.received > 0 {
-            p { (ui::badge(Tone::Good, "No change")) " Their last " (counted(mail.received, "message")) " came encrypted." }
+            p { (ui::badge(Tone::Good, "No change")) " We found " (counted(mail.received, "message")) " from them, and none came unencrypted." }
         } @else {
             p { (ui::badge(Tone::Neutral, "Not known")) " The log has no mail from them." }
         }

@@ -295,7 +295,7 @@ impl JobBoard {
             let Some(route) = queue.route(domain).and_then(|(_, entry)| entry.route.as_ref()) else {
                 continue;
             };
-            for tls in [TlsRequest::None, TlsRequest::Required, TlsRequest::Waived, TlsRequest::Encrypted] {
+            for tls in TlsRequest::DISTINCT {
                 let destination = next_hop_under(Some(route), domain, tls).destination;
                 lock(&leadership.scheduler).release(&destination, self.context.now_ms());
                 leadership.job_signal.notify(&destination);

@@ -139,6 +139,11 @@ impl Intake {
         *lock(&self.signing_failure) = Some((clock::now(), why));
     }
 
+    /// Forgets that failure, because the keys have been read again.
+    pub fn forget_signing_failure(&self) {
+        *lock(&self.signing_failure) = None;
+    }
+
     /// Returns why a client's mail could not be signed in the last minutes.
     pub fn signing_failure(&self) -> Option<String> {
         let (at, why) = lock(&self.signing_failure).clone()?;

@@ -108,7 +108,7 @@ async fn check_dmarc(records: &SenderRecords, domain: &str, findings: &mut Findi
         Author::One { address: format!("postmaster@{domain}"), domain: domain.into(), is_alone: true };
     let signature = dmarc::Identifier { domain, verdict: Verdict::Pass };
     match dmarc::check(&records.begin(), &author, None, &[signature]).await.verdict {
-        Verdict::Pass => findings.ok(format!("signed mail from {domain} passes DMARC")),
+        Verdict::Pass => findings.ok(format!("the DMARC record of {domain} is valid")),
         // A stricter policy would refuse the mail of the domain's other senders.
         Verdict::None => findings.warn(format!(
             "_dmarc.{domain} has no record, which large receivers demand; publish \"v=DMARC1; p=none\""

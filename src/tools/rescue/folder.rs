@@ -38,7 +38,7 @@ use holdfast_cluster::LogIndex;
 use holdfast_cluster::{Bytes, ReadError};
 use holdfast_core::queue::Message;
 use holdfast_core::queue::content::Content;
-use holdfast_core::queue::message::{RecipientState, TlsRequest};
+use holdfast_core::queue::message::RecipientState;
 use serde_json::{Value, json};
 
 use super::survivor::Survivor;
@@ -190,7 +190,7 @@ impl<'a> Folder<'a> {
             "eight_bit": envelope.eight_bit, "smtputf8": smtputf8, "confidential": envelope.confidential,
             "ret": extensions.dsn.ret.map(|ret| ret.to_string()), "envid": extensions.dsn.envid,
             "requiretls": extensions.tls.is_required(),
-            "outbound_tls": matches!(extensions.tls, TlsRequest::Encrypted | TlsRequest::Strict),
+            "outbound_tls": extensions.tls.forbids_plaintext(),
         });
         self.survivor.copy_of(message).into_iter().for_each(|home| object["copy_of"] = home.into());
         object

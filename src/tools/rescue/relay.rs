@@ -295,6 +295,7 @@ fn check_tls(connection: &Connection, message: &Message) -> Result<(), Failure> 
         TlsRequest::Required if !connection.offered.require_tls => {
             "it needs REQUIRETLS, which the relay does not offer"
         }
+        TlsRequest::Partner if !is_verified => "it goes to a TLS partner; use --tls verify",
         TlsRequest::Encrypted if connection.tls.is_none() => "it needs TLS, and this session has none",
         _ => return Ok(()),
     };

@@ -182,7 +182,7 @@ fn the_first_list_starts_refusals(lists: &Lists) {
     api.put(&format!("{path}/info"), Value::Null).assert_status(409).assert_text("every other address");
     let preview = lists.upload(users(0..20)).assert_text("This is the first list");
     wait_rcpt(panel, "info@d.example", 250);
-    let list = admin.on(3).submit(preview.form("Confirm")).assert_text("Added 20 mailboxes");
+    let list = admin.on(3).submit(preview.form("Confirm")).assert_text("Added 20 addresses");
     wait_rcpt(panel, "info@d.example", 550);
     let typed = admin
         .click(&list, "Add by hand")

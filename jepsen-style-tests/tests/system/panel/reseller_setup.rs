@@ -2,7 +2,8 @@
 
 use jepsen_style_tests::panel::filter::STRANGER;
 use jepsen_style_tests::panel::smarthost::{Login, Submitter};
-use jepsen_style_tests::panel::{Api, Chromium, Panel};
+use jepsen_style_tests::panel::{Api, Chromium, PATIENCE, Panel};
+use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
 use crate::authentication::said;
@@ -63,6 +64,32 @@ fn p5_a_proof_gives_its_maker_only_the_first_destination_and_the_first_list() {
     north.api.post(&format!("{domain}/proof"), Value::Null);
     route(&north.api, "other.example").assert_status(403);
     north.api.delete(&format!("{domain}?force=true")).assert_status(403);
+}
+
+#[test]
+fn p5_the_right_to_the_first_list_ends_with_the_first_message() {
+    let panel = start();
+    let north = panel.reseller("North IT", "owner");
+    let bay = json!({ "name": "Bay", "domain": "bay.example", "administrator": "bay@people.example" });
+    let domain =
+        format!("/customers/{}/domains/bay.example", north.api.post("/customers", bay).string("/id"));
+    let record = north.api.get(&domain);
+    panel.dns.set(&record.string("/proof_record/name"), "TXT", &[&record.string("/proof_record/value")]);
+    north.api.post(&format!("{domain}/proof"), Value::Null).assert_ok();
+    let hosts = [format!("relay.example:{}", panel.server_port())];
+    north.api.put(&format!("{domain}/route"), json!({ "hosts": hosts, "tls": "opportunistic" })).assert_ok();
+    let joined = json!({ "addresses": ["it"], "aliases": { "it": ["ceo"] } });
+    let load = |query: &str| north.api.put(&format!("{domain}/mailboxes?force=true{query}"), joined.clone());
+    load("&dry_run=true").assert_ok();
+
+    panel.api().on(1).get("/customers").assert_ok();
+    panel.stranger(1).send_as(STRANGER, "ceo@bay.example").unwrap();
+    wait_for("the message's count", PATIENCE, || load("&dry_run=true").status == 403);
+    load("").assert_status(403).assert_text("Only the customer");
+    north
+        .api
+        .put(&format!("{domain}/mailboxes?force=true"), json!({ "addresses": ["it", "ceo"] }))
+        .assert_ok();
 }
 
 #[test]

@@ -42,7 +42,9 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     browser.submit(review.form("Require TLS")).assert_text("The partners are saved");
     assert_eq!(own.on(1).get(&acme.domain_path).json()["tls_partners"], json!(["lab.example"]));
 
-    assert_has(&panel.stranger(1).send_as(LAB, ANN).unwrap_err(), &["451 4.7.10"]);
+    for to in [ANN, "postmaster@acme.example"] {
+        assert_has(&panel.stranger(1).send_as(LAB, to).unwrap_err(), &["451 4.7.10"]);
+    }
     panel.stranger(1).send_as("a@biolab.example", ANN).unwrap();
     let mut encrypted = Submitter(Client::connect_encrypted(1, &panel.nodes.smtp(1)).unwrap());
     let incoming = encrypted.send_as(LAB, ANN).unwrap();
@@ -58,6 +60,14 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     panel.dns.set("other.example", "A", &["127.0.0.1"]);
     panel.nodes.route("*", &format!("other.example:{port}"));
     waits_because("certificate");
+    // A bounce to the partner waits likewise.
+    said(&panel, "route pause acme.example --because test");
+    let returned = encrypted.send_as(LAB, ANN).unwrap();
+    said(&panel, &format!("queue expire {returned}"));
+    wait_for("the bounce's attempt", PATIENCE, || {
+        said(&panel, "queue list --to-domain mx.lab.example").contains("certificate")
+    });
+    said(&panel, "route resume acme.example");
     assert!(panel.mails("kim@lab.example").is_empty() && !postfix.maillog().contains("status=sent"));
     panel.nodes.route("*", &format!("relay.example:{port}"));
     wait_for("the delivery", PATIENCE, || postfix.maillog().contains("to=<kim@lab.example>"));
@@ -70,6 +80,15 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     let preview = own.post(&format!("{}/tls-partners/preview", acme.domain_path), preview).json();
     assert!(preview["items"][0]["why_waiting"].is_null(), "{preview}");
     assert_has(&own.get(&format!("{}/evidence", acme.path)).body, &["TLS partners", "lab.example"]);
+
+    // A removal is never silent.
+    let page = browser.open(&format!("{}/tls-partners", acme.domain_path));
+    browser.submit(page.form("Review").set("tls_partners", "")).assert_text("may then travel unencrypted");
+    let removed = panel.api().patch(&acme.domain_path, json!({ "tls_partners": [] })).assert_ok();
+    assert_has(&removed.string("/warnings/0"), &["lab.example", "unencrypted"]);
+    let is_told =
+        || panel.mails(&admin.address).iter().any(|it| it.body.contains("has removed TLS partners"));
+    wait_for("the notice", PATIENCE, is_told);
 }
 
 /// `examples/keep` has written the archive.

@@ -41,7 +41,11 @@ async fn show(cx: Context) -> PageResult {
                     ("People with access", html! { ul.plain { @for address in &terms.people { li { (address) } } } }),
                     ("Sees", html! { (terms.mail_access.map_or("", MailAccess::label)) }),
                 ]))
-                p { "It can change your settings, including where your mail goes. All that it does is in your " a href=(path(&cx, "activity")) { "activity" } "." }
+                p {
+                    "It can change your settings"
+                    @if caller.routing_needs_consent() { ". It changes where your mail goes only while you let it read the text. " } @else { ", including where your mail goes. " }
+                    "All that it does is in your " a href=(path(&cx, "activity")) { "activity" } "."
+                }
             }))
             @if may_change {
                 (ui::card("Its access to your mail", access.post(html! {
@@ -120,7 +124,9 @@ async fn change_reseller(cx: Context) -> PageResult {
     if cx.checked("confirmed") {
         let keep = caller.may_keep_leftovers().then(|| cx.fields("keep"));
         let change = TermsChange { id: Some(id.unwrap_or_default().into()), mail_access: None, keep };
-        return apply(cx.clone(), change, "The reseller is changed.").await;
+        let notice =
+            if id.is_some() { "The reseller is changed." } else { "The reseller's access has ended." };
+        return apply(cx.clone(), change, notice).await;
     }
     let Versioned { value: terms, version } = caller.terms(customer).await?;
     if let Some(Err(error)) = terms.unconfirmed_issuer.as_ref().map(|it| caller.require_may_end_issuer(it)) {
@@ -157,7 +163,7 @@ fn consequences(terms: &CustomersReseller, new: Option<&str>) -> Markup {
                     p { "Single sign-on is turned off, because the customer has not confirmed " (issuer) ". People without a password will need a reset." }
                 }))
             }
-            p { "Afterward, check that each domain's destination server is your own." }
+            p { "Afterward, check that each domain's destination server and aliases are as you want them." }
         }
     }
 }

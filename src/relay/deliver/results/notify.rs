@@ -251,7 +251,9 @@ impl Notifier {
             // the policies of the recipients' domains, not the sender's.
             tls: match message.envelope.extensions.tls {
                 TlsRequest::Required if is_to_partner => TlsRequest::Strict,
-                TlsRequest::None | TlsRequest::Waived if is_to_partner => TlsRequest::Encrypted,
+                TlsRequest::None | TlsRequest::Waived | TlsRequest::Encrypted if is_to_partner => {
+                    TlsRequest::Partner
+                }
                 TlsRequest::Waived => TlsRequest::None,
                 request => request,
             },

@@ -94,6 +94,11 @@ impl ClientPolicy<'_> {
         mailbox: &Mailbox,
         (wants_greylist, on_plaintext): (bool, Option<RejectReason>),
     ) -> Result<(), RejectReason> {
+        let on_plaintext = on_plaintext.filter(|_| self.client.tls.is_none());
+        // A partner's rule has no exception, because it protects the content.
+        if matches!(on_plaintext, Some(RejectReason::PartnerUnencrypted)) {
+            return Err(RejectReason::PartnerUnencrypted);
+        }
         // A sender that is blocked by mistake must be able to report it (RFC 5321 §4.5.1).
         if mailbox.local().eq_ignore_ascii_case("postmaster") {
             return Ok(());
@@ -104,9 +109,8 @@ impl ClientPolicy<'_> {
         if let Some(Some(why)) = &self.client.dnsbl_reason {
             return Err(RejectReason::Blocked(why.clone()));
         }
-        match on_plaintext {
-            Some(why) if self.client.tls.is_none() => return Err(why),
-            _ => {}
+        if let Some(why) = on_plaintext {
+            return Err(why);
         }
         let (greylist, delay) = &self.context.greylist;
         let is_deferred = wants_greylist
