@@ -226,8 +226,10 @@ pub fn ago(unix_s: u64) -> Markup {
     html! { time datetime=(Timestamp(unix_s).rfc3339()) title=(local(unix_s, TIME)) { (text) } }
 }
 
-/// Returns an SMTP reply without its codes, such as `550` and `5.1.1`.
+/// Returns an SMTP reply without its codes, such as `550` and `5.1.1`, and without an operator's remedy for TLS.
 pub fn without_codes(reply: &str) -> String {
+    let reply =
+        if reply.contains(" [policy ") { reply.split([';', '[']).next().unwrap_or(reply) } else { reply };
     let is_status = |word: &str| {
         let parts = Vec::from_iter(word.trim_matches(['(', ')', '#', '[', ']', ':']).split('.'));
         matches!(parts[..], ["2" | "4" | "5", a, b] if [a, b].iter().all(|it| it.len() <= 3 && it.parse::<u16>().is_ok()))

@@ -116,10 +116,15 @@ pub struct LastResults {
 impl LastResults {
     /// Adds a result.
     pub fn add(&mut self, new: Observation<'_>, at: Timestamp, node: u64) {
-        if self.outcome.replace(new.outcome) != Some(new.outcome) {
-            self.since = at;
+        // One mistyped address must not hide why the server rejects all other mail.
+        let is_unknown_address =
+            new.outcome == Outcome::Rejected && new.reply.split([' ', '-']).any(|it| it.starts_with("5.1.1"));
+        if !(is_unknown_address && self.outcome == Some(Outcome::RejectedContent)) {
+            if self.outcome.replace(new.outcome) != Some(new.outcome) {
+                self.since = at;
+            }
+            self.reply = without_addresses(new.reply);
         }
-        self.reply = without_addresses(new.reply);
         self.at = at;
         self.node = node;
         if new.outcome == Outcome::Delivered {
@@ -308,6 +313,19 @@ mod tests {
     fn a_kept_reply_names_nobody() {
         let reply = "550 5.1.1 <ann@a.example>: unknown;\nfrom bob+x@b.example";
         assert_eq!(without_addresses(reply), "550 5.1.1 <…@a.example>: unknown; from …@b.example");
+    }
+
+    #[test]
+    fn an_unknown_address_does_not_hide_a_broken_content_filter() {
+        let mut last_results = LastResults::default();
+        for (outcome, reply, shown) in [
+            (Outcome::RejectedContent, "554 5.3.0 Filter failed", "554"),
+            (Outcome::Rejected, "550 5.1.1 User unknown", "554"),
+            (Outcome::Rejected, "550 5.7.1 Relay access denied", "550"),
+        ] {
+            last_results.add(Observation { outcome, reply, recipient: None }, Timestamp(1), 1);
+            assert!(last_results.reply.starts_with(shown), "{reply}");
+        }
     }
 
     #[test]

@@ -382,6 +382,8 @@ impl MailboxPlan {
     pub fn summary(&self) -> String {
         let part = |addresses: &[String], count| match count {
             1 => format!("the mailbox {}", addresses.concat()),
+            // A person with aliases is one mailbox.
+            _ if self.addressees.is_some() => format!("{count} addresses ({})", named(addresses, count)),
             _ => format!("{} ({})", mailboxes(count), named(addresses, count)),
         };
         let added = part(&self.added, self.added_count);

@@ -26,6 +26,7 @@ use super::permission::Detail;
 use super::principal::Principal;
 use super::redirection::has_earlier_mail;
 use super::route::last_check;
+use super::test_mail::{SentMail, TestMailState};
 use super::view::View;
 
 /// Time after the proof in which a first destination can be corrected.
@@ -80,6 +81,15 @@ pub fn is_first_destination(view: &View<'_>, caller: &Principal, claim: &Domain)
         && claim.proven_at.is_some_and(|at| view.now() < at.plus(CORRECTION_S)))
 }
 
+/// Counts the domain's test mails that are still in the queue.
+fn waiting_tests(view: &View<'_>, claim: &Domain) -> ServiceResult<u64> {
+    let mut count = 0;
+    for mail in SentMail::all(view, claim)? {
+        count += u64::from(mail.way(view)?.state(view.queue()) == TestMailState::Waiting);
+    }
+    Ok(count)
+}
+
 /// True if the caller would load the domain's first list, or finish loading it, before any mail has come.
 pub fn is_first_list(view: &View<'_>, caller: &Principal, claim: &Domain) -> ServiceResult<bool> {
     let is_first = setup(caller, claim).is_some_and(|it| !it.had_list)
@@ -87,7 +97,11 @@ pub fn is_first_list(view: &View<'_>, caller: &Principal, claim: &Domain) -> Ser
     let Some(proven_at) = claim.proven_at.filter(|_| is_first) else { return Ok(false) };
     // The list also serves the domain's alias domains.
     for member in place::family(view, &place::quarantine_owner_of(claim)) {
-        if counts::may_have_received(view, &claim.customer, &member.domain, proven_at)? {
+        // A node writes its counts later, and may die before that.
+        let waiting = view.waiting(&member.domain).map_or(0, |it| it.recipients)
+            + view.rejected(&member.domain).recipients;
+        let tests = if member.domain == claim.name { waiting_tests(view, claim)? } else { 0 };
+        if waiting > tests || counts::may_have_received(view, &claim.customer, &member.domain, proven_at)? {
             return Ok(false);
         }
     }

@@ -261,14 +261,15 @@ fn summary(cx: &Context, story: &LogStory) -> Markup {
 async fn show(cx: Context) -> PageResult {
     let story = cx.caller()?.log_story(cx.param("customer"), cx.param("message")).await?;
     let receipt = realm::path(&cx, &format!("logs/{}/receipt", story.id));
-    // These steps say nothing without their technical text.
-    let is_technical = |it: &LogStep| matches!(&*it.step, "note" | "judged");
+    // These steps add nothing without their technical text.
+    let is_technical = |it: &LogStep| matches!(&*it.step, "note" | "judged" | "acknowledged");
     let is_shown = |it: &&LogStep| !it.is_internal && (cx.is_for_administrator() || !is_technical(it));
     let way = html! {
         ol.timeline {
             @for it in story.steps.iter().filter(is_shown) { (step(&cx, it, false)) }
             li.(if story.erased_at.is_some() { "good" } else { "neutral" }) {
                 @match story.copies.strip_prefix("Erased").filter(|_| story.erased_at.is_some()) {
+                    Some(_) if !cx.is_for_administrator() => p { strong { "Erased" } " from our servers" },
                     Some(places) => p { strong { "Erased" } (places) },
                     None => p { strong { "Storage:" } " " (story.copies) },
                 }

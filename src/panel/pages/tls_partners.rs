@@ -33,10 +33,10 @@ async fn show(cx: Context) -> PageResult {
     };
     let effect = html! {
         ul {
-            li { "Mail from a partner that is not encrypted is deferred. Its server tries again for some days, and then returns it." }
+            li { "Mail from a partner that is not encrypted waits at their server, which tries again for some days and then returns it." }
             li { "Mail that you send to a partner through us waits until its server encrypts, with a valid certificate." }
         }
-        p.small.muted { "We go by the envelope sender. If a partner sends through a mailing service, list that service's domain too. A bounce names no sender, so the rule cannot cover theirs." }
+        p.small.muted { "If a partner sends through a mailing service, list that service's domain too: we go by the envelope sender, which the log shows. Their delivery reports have none, and are not covered." }
     };
     let body = html! {
         @if !partners.is_empty() && matches!(settings.tls, TlsPolicy::None | TlsPolicy::Opportunistic) {
@@ -110,7 +110,7 @@ fn incoming(partner: &PartnerPreview) -> Markup {
     let unencrypted: u64 = mail.unencrypted.values().sum();
     html! {
         @if unencrypted > 0 {
-            p { (ui::badge(Tone::Warn, "Would be deferred")) " " "We found " (counted(mail.received, "message")) " from them. " (unencrypted) " came unencrypted, from:" }
+            p { (ui::badge(Tone::Warn, "Would wait")) " " "We found " (counted(mail.received, "message")) " from them. " (unencrypted) " came unencrypted, from:" }
             ul.plain { @for (sender, count) in &mail.unencrypted { li { (ui::address(sender)) span.muted { " (" (count) ")" } } } }
         } @else if mail.received > 0 {
             p { (ui::badge(Tone::Good, "No change")) " We found " (counted(mail.received, "message")) " from them, and none came unencrypted." }
@@ -125,8 +125,8 @@ fn outgoing(partner: &PartnerPreview) -> Markup {
     html! { @match &partner.why_waiting {
         None => p { (ui::badge(Tone::Good, "No change")) " Their server encrypts, with a valid certificate." },
         Some(why) => {
-            p { (ui::badge(Tone::Warn, "Would wait")) " We got no encrypted connection with a valid certificate. Ask them to check their server." }
-            p.small { code { (why) } }
+            p { (ui::badge(Tone::Warn, "Would wait")) " We got no encrypted connection with a valid certificate. Check the domain's spelling, and then ask them to check their server." }
+            (ui::details("Details for their administrator", html! { p.small { code { (why) } } }))
         },
     } }
 }

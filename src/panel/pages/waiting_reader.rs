@@ -114,7 +114,7 @@ async fn show(cx: Context) -> PageResult {
         (ui::card("", html! { h2.subject { (subject(&item)) } (ui::facts(facts)) (content(&reading, &[])) }))
         @if !reading.attachments.is_empty() { (ui::card("Attachments", attachments)) }
         p.small.muted {
-            @if item.waiting.rejected { "Your mail server has rejected this message. An administrator can have it delivered again. " }
+            @if item.waiting.rejected { "Your mail server has rejected this message. It can be delivered again from the quarantine. " }
             @else { "This message still arrives in the mailbox once your mail server takes it. " }
             "You cannot reply from here."
         }

@@ -26,7 +26,9 @@ use crate::domain_status::{DomainStatus, Faults, MailState};
 use crate::kind::Kind;
 use crate::record::to_json;
 use crate::site::Site;
-use crate::{CustomerId, Prefix, ServiceResult, Timestamp, Transaction, View, last_results, pause, secret};
+use crate::{
+    CustomerId, Prefix, ServiceResult, Timestamp, Transaction, View, last_results, pause, secret, suspension,
+};
 
 /// Time for which all must be well before the all-clear, unless the customer's own wait is shorter.
 const WELL_S: u64 = 5 * 60;
@@ -84,6 +86,8 @@ impl Sighting {
             MailState::Refusing if status.waiting > 0 => Condition::Failing,
             MailState::Interrupted => Condition::Interrupted,
             _ if route.is_some() && has_silent_cell(view) => Condition::Interrupted,
+            // An all-clear would be false, although the server works.
+            _ if suspension::covers(queue, name) => Condition::Unknown,
             MailState::Ok if view.elsewhere().missing.is_empty() => Condition::Well,
             _ => Condition::Unknown,
         };

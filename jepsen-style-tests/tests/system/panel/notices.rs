@@ -123,7 +123,13 @@ fn a_long_outage_is_told_daily_and_before_mail_expires_but_not_while_paused() {
     panel.wait_mail("ann", 0);
     std::thread::sleep(LOOKS);
     set_clocks(&panel, 13 * 24 + 6);
-    wait_notice(&outside, 4, "is flowing again");
+    std::thread::sleep(LOOKS);
+    assert_eq!(notices(&outside).len(), 4, "a suspended account's mail does not flow");
+    panel.api().patch(&acme.path, json!({ "suspended": false })).assert_ok();
+    wait_notice(&outside, 4, "no longer suspended");
+    std::thread::sleep(LOOKS);
+    set_clocks(&panel, 13 * 24 + 7);
+    wait_notice(&outside, 5, "is flowing again");
 }
 
 /// An HTTPS server that appends each call to a file, once `standardwebhooks` has verified it.

@@ -83,9 +83,13 @@ fn p5_the_right_to_the_first_list_ends_with_the_first_message() {
     load("&dry_run=true").assert_ok();
 
     panel.api().on(1).get("/customers").assert_ok();
+    said(&panel, "route pause bay.example --because test");
     panel.stranger(1).send_as(STRANGER, "ceo@bay.example").unwrap();
-    wait_for("the message's count", PATIENCE, || load("&dry_run=true").status == 403);
     load("").assert_status(403).assert_text("Only the customer");
+    said(&panel, "route resume bay.example");
+    panel.wait_mail("ceo@bay.example", 0);
+    wait_for("the end of the message", PATIENCE, || said(&panel, "queue list --json").is_empty());
+    wait_for("the message's count", PATIENCE, || load("&dry_run=true").status == 403);
     north
         .api
         .put(&format!("{domain}/mailboxes?force=true"), json!({ "addresses": ["it", "ceo"] }))

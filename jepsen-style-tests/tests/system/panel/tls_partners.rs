@@ -37,7 +37,7 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     let page = browser.open(&format!("{}/tls-partners", acme.domain_path));
     browser.submit(page.form("Review").set("tls_partners", "lab")).assert_text("is no domain");
     let review = browser.submit(page.form("Review").set("tls_partners", "@Lab.Example\r\n"));
-    assert_has(&review.text(), &["Would be deferred", LAB, "Would wait"]);
+    assert_has(&review.text(), &["1 came unencrypted", LAB, "We got no encrypted connection"]);
     assert_eq!(own.get(&acme.domain_path).json()["tls_partners"], json!([]));
     browser.submit(review.form("Require TLS")).assert_text("The partners are saved");
     assert_eq!(own.on(1).get(&acme.domain_path).json()["tls_partners"], json!(["lab.example"]));
@@ -63,9 +63,11 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     // A bounce to the partner waits likewise.
     said(&panel, "route pause acme.example --because test");
     let returned = encrypted.send_as(LAB, ANN).unwrap();
-    said(&panel, &format!("queue expire {returned}"));
+    said(&panel, &format!("queue expire {returned} --yes"));
     wait_for("the bounce's attempt", PATIENCE, || {
-        said(&panel, "queue list --to-domain mx.lab.example").contains("certificate")
+        said(&panel, "queue list --json")
+            .lines()
+            .any(|it| it.contains("mx.lab.example") && it.contains("certificate"))
     });
     said(&panel, "route resume acme.example");
     assert!(panel.mails("kim@lab.example").is_empty() && !postfix.maillog().contains("status=sent"));

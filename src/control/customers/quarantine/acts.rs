@@ -117,6 +117,7 @@ fn confirmation(act: QuarantineAct, item: &Item) -> &'static str {
     match act {
         QuarantineAct::Recover if item.is_rejected() => "We are delivering the message again.",
         QuarantineAct::Recover => "The message is released.",
+        QuarantineAct::Discard if item.is_rejected() => "The message is deleted. Its sender is not told.",
         QuarantineAct::Discard => "The message is deleted.",
         QuarantineAct::Return => "The message is going back to its sender.",
     }

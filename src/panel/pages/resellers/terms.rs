@@ -37,7 +37,7 @@ async fn show(cx: Context) -> PageResult {
         @if let Some(name) = &terms.name {
             (ui::card(name, html! {
                 (ui::facts(vec![
-                    ("Support", html! { (terms.support.as_deref().unwrap_or("None named")) }),
+                    ("Support", html! { (terms.support.as_deref().unwrap_or("The address at the foot of this page")) }),
                     ("People with access", html! { ul.plain { @for address in &terms.people { li { (address) } } } }),
                     ("Sees", html! { (terms.mail_access.map_or("", MailAccess::label)) }),
                 ]))
@@ -50,6 +50,7 @@ async fn show(cx: Context) -> PageResult {
             @if may_change {
                 (ui::card("Its access to your mail", access.post(html! {
                     (access.radios("mail_access", "The reseller sees", &Vec::from_iter(choices.map(|it| (it.1, it.2)))))
+                    @if caller.routing_needs_consent() { p { "A reseller that may read the text can also change where your mail goes, and so get all of it." } }
                     @if !caller.may_admit_reading() { p.muted { "Only the organization's own, confirmed administrator can allow more." } }
                     (ui::actions(ui::submit("Save")))
                 })))
