@@ -317,6 +317,72 @@ end
 
 rspamd_config:register_symbol { name = 'HOLDFAST_QUARANTINE_TEST', callback = has_test_text }
 
+-- Most points of a rule that nobody has reviewed. Stock scores assume a Bayes filter and a threshold of 15.
+local POINTS_MAX = 2.5
+-- Rules that report one finding in different ways. Only the highest of each line counts.
+local SAME_FINDING = {
+  { 'R_MIXED_CHARSET_URL', 'R_MIXED_UNICODE' },
+  { 'SPOOF_DISPLAY_NAME', 'FROM_NEQ_DISPLAY_NAME' },
+  { 'MISSING_TO', 'R_UNDISC_RCPT', 'FORGED_RECIPIENTS', 'UNDISC_RCPTS_BULK' },
+  { 'FORGED_OUTLOOK_HTML', 'FORGED_OUTLOOK_TAGS', 'FORGED_MUA_OUTLOOK', 'MISSING_MIMEOLE' },
+  { 'HFILTER_URL_ONLY', 'HFILTER_URL_ONELINE' },
+  { 'HFILTER_HOSTNAME_UNKNOWN', 'RDNS_NONE' },
+  { 'MISSING_MIME_VERSION', 'MIME_HEADER_CTYPE_ONLY' },
+  { 'MISSING_SUBJECT', 'EMPTY_SUBJECT' },
+  { 'R_EMPTY_IMAGE', 'HTML_SHORT_LINK_IMG_1', 'HTML_SHORT_LINK_IMG_2', 'HTML_SHORT_LINK_IMG_3' },
+  { 'MIME_OBFUSCATED_ARCHIVE', 'MIME_ARCHIVE_IN_ARCHIVE', 'MIME_EXE_IN_GEN_SPLIT_RAR' },
+}
+
+-- A rule counts as reviewed if one of these files names it outside a comment.
+local reviewed = { GTUBE = true }
+for _, name in ipairs { 'scores.conf', 'site.conf', 'lists.conf' } do
+  local file = io.open(('%s/%s'):format(rspamd_paths.LOCAL_CONFDIR, name))
+  if file then
+    for word in file:read('*a'):gsub('#[^\n]*', ''):gmatch('[%w_]+') do
+      reviewed[word] = true
+    end
+    file:close()
+  end
+end
+
+-- The rules of DNS lists match only once the operator has set such a list up.
+local LIST_GROUPS = { rbl = true, surbl = true }
+
+-- The score itself is lowered, because `holdfast filter rescore` starts from it.
+rspamd_config:add_post_init(function(config)
+  for name, symbol in pairs(config:get_symbols()) do
+    reviewed[name] = reviewed[name] or LIST_GROUPS[symbol.group] or name:find('^HOLDFAST_') ~= nil
+    if not reviewed[name] and (symbol.score or 0) > POINTS_MAX then
+      config:set_metric_symbol { name = name, score = POINTS_MAX, priority = 9 }
+    end
+  end
+end)
+
+local function cap_points(task)
+  local points = {}
+  for _, result in ipairs(task:get_symbols_all() or {}) do
+    if result.score > 0 and not reviewed[result.name] then
+      -- A rule may give a multiple of its score.
+      points[result.name] = math.min(result.score, POINTS_MAX)
+    end
+  end
+  for _, names in ipairs(SAME_FINDING) do
+    local highest
+    for _, name in ipairs(names) do
+      highest = points[name] and (not highest or points[name] > points[highest]) and name or highest
+    end
+    for _, name in ipairs(names) do
+      points[name] = points[name] and (name == highest and points[name] or 0)
+    end
+  end
+  for name, score in pairs(points) do
+    task:adjust_result(name, score)
+  end
+end
+
+-- Of the postfilters, that with the highest priority runs last.
+rspamd_config:register_symbol { name = 'HOLDFAST_CAP', type = 'postfilter', priority = 100, callback = cap_points }
+
 local function log_score(task)
   io.stdout:write(('%s: score=%.2f\n'):format(task:get_queue_id() or '-', task:get_metric_score()[1]))
   io.stdout:flush()

@@ -414,6 +414,17 @@ groups:
             the lists. Outdated entries may match innocent senders. Repair that job or that list.
           runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastfilterlistsold
 
+      - alert: HoldfastBlockListFailing
+        expr: max by (cluster) (holdfast_block_lists_failing) > 0
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "A DNS block list of {{ $labels.cluster }} blocks nobody."
+          description: >-
+            A DNS block list refuses a node's queries, gives no answer, or lists every address. Mail flows, but
+            more spam gets in. `holdfast status` names the list and the remedy.
+          runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastblocklistfailing
+
       - alert: HoldfastTraceShortened
         expr: holdfast_trace_shortened_to_seconds > 0 and holdfast_trace_shortened_to_seconds < 7 * 86400
         for: 1h

@@ -121,19 +121,25 @@ fn plain_addresses(value: &[u8]) -> impl Iterator<Item = String> {
     })
 }
 
-/// Guesses the registered domain that `domain` lies in, without DNS. All address literals share one.
+/// Returns the name below a public suffix that `domain` lies in, such as `clinic.on.ca`.
+///
+/// `domain` is in lower case. All address literals share one result.
 pub fn organizational_domain(domain: &str) -> &str {
-    if domain.starts_with('[') {
-        return "[";
+    if domain.starts_with('[') { "[" } else { psl::domain_str(domain).unwrap_or(domain) }
+}
+
+/// As [`organizational_domain`], but the free names of a provider, such as `duckdns.org`, are one.
+pub fn registered_domain(domain: &str) -> &str {
+    let mut name = organizational_domain(domain);
+    while psl::suffix(name.as_bytes()).is_some_and(|it| it.typ() == Some(psl::Type::Private)) {
+        let Some((_, parent)) = name.split_once('.') else { break };
+        if psl::suffix(parent.as_bytes()).is_some_and(|it| it.typ() == Some(psl::Type::Icann) && it == parent)
+        {
+            break;
+        }
+        name = parent;
     }
-    let mut labels = domain.rsplit('.');
-    let top = labels.next().unwrap_or_default();
-    let second = labels.next().unwrap_or_default();
-    // Many country registries assign domains below these labels.
-    let is_registry =
-        top.len() == 2 && ["ac", "co", "com", "edu", "go", "gov", "ne", "net", "or", "org"].contains(&second);
-    let from = domain.rmatch_indices('.').nth(if is_registry { 2 } else { 1 });
-    &domain[from.map_or(0, |(at, _)| at + 1)..]
+    organizational_domain(name)
 }
 
 /// Returns a host name in lower-case A-labels without a final dot, or `None` if `text` is none.

@@ -29,10 +29,12 @@ const INSTALLED_SCORES: &str = "/etc/holdfast/filter/scores.conf";
 pub(super) enum FilterCommand {
     /// Teach the model labelled mail, and have all nodes use it. Only weights leave this machine
     Learn(learn::Learn),
-    /// Show the model's age, counts and rates, and its version on each node
+    /// Show the model's age, counts and rates, the last rounds of training, and the version on each node
     Model(Access),
     /// Erase the learned model, and go back to the shipped one
     Forget(Access),
+    /// Go back to the model before the last automatic one, and pause training for a week
+    Rollback(Access),
     /// Write a model to a file, for `try --model`. No node changes
     Train(learn::Train),
     /// Scan a corpus with two sets of rules. Fails if the new ones quarantine more ham
@@ -90,7 +92,9 @@ fn threshold(text: &str) -> Result<f64, &'static str> {
 
 impl CorpusOptions {
     fn read(&self) -> anyhow::Result<Corpus> {
-        Corpus::read(&self.ham, &self.spam, self.limit.map_or(usize::MAX, usize::from))
+        Corpus::read(&self.ham, &self.spam, self.limit.map_or(usize::MAX, usize::from), &mut |it| {
+            eprintln!("{it}")
+        })
     }
 
     /// Prints the rates under the old and the new rules. `more` has further keys of the JSON form.
@@ -127,6 +131,7 @@ pub(super) fn run(command: FilterCommand) -> anyhow::Result<()> {
         FilterCommand::Learn(options) => learn::learn(&options),
         FilterCommand::Model(access) => learn::show(&access),
         FilterCommand::Forget(access) => learn::forget(&access),
+        FilterCommand::Rollback(access) => learn::roll_back(&access),
         FilterCommand::Train(options) => learn::train(&options),
         FilterCommand::Try { old, new, model, no_model, corpus } => {
             let model = model.as_deref().map(learn::read_model).transpose()?;

@@ -1,4 +1,4 @@
-//! `holdfast filter learn`, `train`, `model` and `forget`: the filter's learned model.
+//! `holdfast filter learn`, `train`, `model`, `forget` and `rollback`: the filter's learned model.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -12,8 +12,9 @@ use holdfast_base::clock;
 use holdfast_cluster::BODY_BYTES_MAX;
 use holdfast_control::admin::calls::{self, Call, Item};
 use holdfast_control::operations::model::ModelReport;
-use holdfast_core::text::{Table, hex, short_duration, thousands};
+use holdfast_core::text::{Table, short_duration, thousands};
 use holdfast_filter::model::choice::{self, Learned, Rates, SCORES};
+use holdfast_filter::model::rounds::Round;
 use holdfast_filter::model::weights::Model;
 use holdfast_filter::rules::corpus::Corpus;
 use holdfast_filter::rules::learn::{self, Lesson};
@@ -25,12 +26,14 @@ use super::access::{Access, block_on};
 
 /// Fewest messages of each label, and most of both.
 const MESSAGES: (usize, usize) = (100, 500_000);
-/// One of so many messages is held back to measure the model.
+/// The newest one of so many messages is held back to measure the model.
 const HELD_BACK_ONE_IN: usize = 5;
 /// Most repetitions of a step. Their pauses double, and together outlast an election.
 const REPEATS_MAX: u32 = 7;
 /// Time for all nodes to load a model.
 const SPREAD_TIME: Duration = Duration::from_secs(60);
+/// Rounds of training that `filter model` prints.
+const ROUNDS_SHOWN: usize = 10;
 const PAUSE: Duration = Duration::from_millis(300);
 
 #[derive(Args)]
@@ -56,7 +59,7 @@ pub(super) struct Learn {
     /// Print the rates, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Go on although the labels seem swapped, or the new model quarantines more ham
+    /// Go on although the labels seem swapped, or the new model is worse than the one in use
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -80,9 +83,12 @@ fn number(count: usize) -> String {
 }
 
 impl Lessons {
-    fn read(&self) -> anyhow::Result<Vec<Lesson>> {
+    /// Returns the lessons, oldest first, and the Unix time of each.
+    fn read(&self) -> anyhow::Result<(Vec<Lesson>, Vec<i64>)> {
         eprintln!("Looking for messages...");
-        let corpus = Corpus::read(&self.ham, &self.spam, self.limit.map_or(usize::MAX, usize::from))?;
+        let limit = self.limit.map_or(usize::MAX, usize::from);
+        let mut corpus = Corpus::read(&self.ham, &self.spam, limit, &mut |it| eprintln!("{it}"))?;
+        corpus.samples.sort_by_key(|it| it.unix_s);
         let [ham, spam] = [false, true].map(|it| corpus.count(it));
         eprintln!(
             "Found {} ham and {} spam; skipped {} unreadable, and {} under both labels.",
@@ -97,6 +103,7 @@ impl Lessons {
             number(MESSAGES.1)
         );
         let mut lessons = Vec::new();
+        let mut times = Vec::new();
         let mut seen = BTreeSet::new();
         let all = corpus.samples.len();
         for (sample, done) in corpus.samples.iter().zip(1_usize..) {
@@ -104,6 +111,7 @@ impl Lessons {
             // A copy among the mail that is held back would flatter the rates.
             if seen.insert(BuildHasherDefault::<DefaultHasher>::default().hash_one(&lesson)) {
                 lessons.push(lesson);
+                times.push(sample.unix_s);
             }
             if done.is_multiple_of((all / 20).max(1000)) {
                 eprintln!("Read {} of {}.", number(done), number(all));
@@ -119,7 +127,7 @@ impl Lessons {
             "{ham} ham and {spam} spam are too few; a model needs {} different messages of each, and wants thousands",
             MESSAGES.0
         );
-        Ok(lessons)
+        Ok((lessons, times))
     }
 
     /// Returns the model to begin with, and the mail that is taught beside the operator's.
@@ -144,7 +152,7 @@ pub(super) fn train(Train { lessons, from, out }: &Train) -> anyhow::Result<()> 
         Some(file) => (read_model(file)?, Vec::new()),
         None => lessons.start(),
     };
-    let model = learn::teach(&start, lessons.read()?.iter().chain(&shipped).collect());
+    let model = learn::teach(&start, lessons.read()?.0.iter().chain(&shipped).collect());
     let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(out);
     file.and_then(|mut it| it.write_all(&model.encode()))
         .with_context(|| format!("--out {}", out.display()))?;
@@ -198,51 +206,69 @@ fn print_rates(columns: &[(&str, &Rates)]) {
     }
 }
 
+/// Divides lessons that are in the order of time into the older ones, and the indexes of the newest of each label.
+fn hold_back(lessons: &[Lesson]) -> (Vec<&Lesson>, Vec<usize>) {
+    let mut older = Vec::new();
+    let mut held = Vec::new();
+    for is_spam in [false, true] {
+        let all = Vec::from_iter((0..lessons.len()).filter(|at| lessons[*at].1 == is_spam));
+        let (first, last) = all.split_at(all.len() - all.len() / HELD_BACK_ONE_IN);
+        older.extend(first.iter().map(|at| &lessons[*at]));
+        held.extend(last);
+    }
+    (older, held)
+}
+
+/// Says why the rates `new` speak against a model.
+fn objection(old: &Rates, new: &Rates) -> Option<&'static str> {
+    if learn::harms(old, new) {
+        Some(
+            "the new model quarantines over 1 % of the ham; look for wrong labels, add varied ham, or use --force",
+        )
+    } else if learn::catches_less(old, new) {
+        Some(
+            "the new model catches less than the one in use; look for wrong labels, add recent spam, or use --force",
+        )
+    } else {
+        None
+    }
+}
+
 pub(super) fn learn(Learn { lessons: options, dry_run, force, access }: &Learn) -> anyhow::Result<()> {
     let before = access.call(calls::model_prepare())?;
-    let lessons = options.read()?;
+    let (lessons, times) = options.read()?;
     let (start, shipped) = options.start();
     ensure!(
         *force || !learn::seems_swapped(&seed::model(), &lessons),
         "the ham looks more like spam than the spam does, so nothing was changed; check that --ham and --spam are not \
          swapped, or use --force"
     );
-    let part = |is_held| {
-        lessons
-            .iter()
-            .enumerate()
-            .filter(move |(at, _)| at.is_multiple_of(HELD_BACK_ONE_IN) == is_held)
-            .map(|it| it.1)
-    };
-    eprintln!("Learning from four fifths...");
-    let trial = learn::teach(&start, part(false).chain(&shipped).collect());
-    let held = Vec::from_iter(part(true));
-    let [old, new] = [&present_model(access, &before), &trial].map(|it| learn::rates(it, &held));
+    let (mut older, held) = hold_back(&lessons);
+    let first_unix_s = held.iter().map(|at| times[*at]).min().unwrap_or(0);
+    let held = Vec::from_iter(held.iter().map(|at| &lessons[*at]));
+    eprintln!("Learning from the older four fifths...");
+    older.extend(&shipped);
+    let new = learn::rates(&learn::teach(&start, older), &held);
+    // A model's rates on mail that it was taught would flatter it.
+    let may_know = before.choice.at.is_some_and(|at| first_unix_s <= at.0 as i64);
+    let recorded = before.choice.learned.as_ref().filter(|_| may_know).map(|it| it.rates.clone());
+    let old = recorded.clone().unwrap_or_else(|| learn::rates(&present_model(access, &before), &held));
     if !access.json {
+        let which = if first_unix_s > 0 { "the newest" } else { "undated" };
         println!(
-            "The model's points alone, on {} ham and {} spam that were held back:\n",
+            "The model's points alone, on {which} {} ham and {} spam:\n",
             number(new.ham),
             number(new.spam)
         );
         print_rates(&[("old", &old), ("new", &new)]);
-        println!(
-            "{}",
-            if before.choice.learned.is_some() {
-                "\nThe old model may have been taught this mail.\n"
-            } else {
-                ""
-            }
-        );
+        let caveat = "\nThe old model may know this mail, so its figures are those of its own test.\n";
+        println!("{}", if recorded.is_some() { caveat } else { "" });
     }
-    let is_harmful = learn::harms(&old, &new) && !force;
+    let objection = objection(&old, &new).filter(|_| !force);
     let mut result = json!({ "old": old, "new": new });
-    if *dry_run || is_harmful {
+    if *dry_run || objection.is_some() {
         println!("{}", if access.json { result.to_string() } else { "Nothing was changed.".into() });
-        ensure!(
-            !is_harmful,
-            "the new model quarantines over 1 % of the ham; look for wrong labels, add varied ham, or use --force"
-        );
-        return Ok(());
+        return objection.map_or(Ok(()), |why| bail!(why));
     }
     eprintln!("Learning from all...");
     let model = learn::teach(&start, lessons.iter().chain(&shipped).collect());
@@ -251,13 +277,11 @@ pub(super) fn learn(Learn { lessons: options, dry_run, force, access }: &Learn) 
     let parts = bytes.chunks(BODY_BYTES_MAX);
     let spam = lessons.iter().filter(|it| it.1).count();
     let learned = Learned {
-        sha256: hex(&id),
-        parts: parts.len() as u16,
-        weights: model.size(),
         ham: lessons.len() - spam,
         spam,
         from_seed: !options.no_seed,
         rates: new,
+        ..Learned::of(&model, &bytes)
     };
     eprintln!("Sending {} weights...", number(learned.weights));
     for (part, number) in parts.zip(0..) {
@@ -282,7 +306,15 @@ fn print_unused(ModelReport { filtered_domains, learned_domains, .. }: &ModelRep
 /// Chooses a model, and waits until each node that answers uses it.
 fn choose(access: &Access, learned: Option<Learned>) -> anyhow::Result<Item<ModelReport>> {
     let wanted = choice::version(learned.as_ref().and_then(Learned::id).as_ref());
-    let mut report = insist(access, &calls::model_choose(learned))?;
+    await_spread(access, &wanted, insist(access, &calls::model_choose(learned))?)
+}
+
+/// Waits until each node that answers uses the model `wanted`, which has just been chosen.
+fn await_spread(
+    access: &Access,
+    wanted: &str,
+    mut report: Item<ModelReport>,
+) -> anyhow::Result<Item<ModelReport>> {
     let deadline = clock::after(SPREAD_TIME);
     let is_used =
         |report: &ModelReport| report.nodes.iter().flat_map(|it| &it.model).all(|it| it.version == wanted);
@@ -302,6 +334,7 @@ fn choose(access: &Access, learned: Option<Learned>) -> anyhow::Result<Item<Mode
         let name =
             if wanted == choice::SEED { "the default model".into() } else { format!("the model {wanted}") };
         println!("{count} nodes use {name}.{rest}");
+        print_pause(&report);
         print_unused(&report);
     }
     Ok(report)
@@ -313,6 +346,33 @@ pub(super) fn forget(access: &Access) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) fn roll_back(access: &Access) -> anyhow::Result<()> {
+    let chosen = access.call(calls::model_roll_back())?;
+    let wanted = chosen.version.clone();
+    access.show(&await_spread(access, &wanted, chosen)?, |_| {});
+    Ok(())
+}
+
+fn print_pause(report: &ModelReport) {
+    if let Some(until) = report.choice.paused_until.filter(|it| it.0 > clock::unix_s()) {
+        println!("Training is paused until {until}.");
+    }
+}
+
+fn print_rounds(rounds: &[Round]) {
+    let table = Table::new(2)
+        .left("ROUND", 21)
+        .right("SPAM CAUGHT", 14)
+        .right("HAM QUARANTINED", 16)
+        .left("RESULT", 0);
+    println!("\nThe model in use after each round of training, on the newest mail:\n\n{}", table.heading());
+    for round in rounds.iter().take(ROUNDS_SHOWN) {
+        let caught = format!("{} of {}", round.spam_caught, round.spam_tested);
+        let quarantined = format!("{} of {}", round.ham_quarantined, round.ham_tested);
+        println!("{}", table.row(&[&round.at.to_string(), &caught, &quarantined, &round.words()]));
+    }
+}
+
 pub(super) fn show(access: &Access) -> anyhow::Result<()> {
     access.show(&access.call(calls::model_show())?, |report| {
         match report.choice.learned.as_ref().zip(report.choice.at) {
@@ -322,15 +382,20 @@ pub(super) fn show(access: &Access) -> anyhow::Result<()> {
             Some((it, at)) => {
                 let age = short_duration(clock::unix_s().saturating_sub(at.0));
                 let start = if it.from_seed { "the default model, " } else { "" };
-                println!("Model {}, {age} old, with {} weights.", report.version, number(it.weights));
+                let how = if report.choice.automatic.is_some() { " The cluster has trained it." } else { "" };
+                println!("Model {}, {age} old, with {} weights.{how}", report.version, number(it.weights));
                 println!(
-                    "It was taught {start}{} ham and {} spam. On the fifth that was held back:\n",
+                    "It was taught {start}{} ham and {} spam. On the mail that was held back:\n",
                     number(it.ham),
                     number(it.spam)
                 );
                 print_rates(&[("its points alone", &it.rates)]);
             }
         }
+        if !report.rounds.is_empty() {
+            print_rounds(&report.rounds);
+        }
+        print_pause(report);
         println!("");
         for it in &report.nodes {
             let state = it.model.as_ref().map_or("no answer".into(), |model| match &model.why_missing {

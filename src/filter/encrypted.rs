@@ -8,7 +8,8 @@
 //!
 //! The result chooses a mark. Encrypted mail is scored too, so feigning it gains nothing.
 //!
-//! The same pass finds attached RAR archives, for a node whose rspamd does not report them.
+//! The same pass finds attached RAR archives, for a node whose rspamd does not report them, and
+//! `signed-data`, which clamd does not open.
 
 /// Bytes of a line, and of a `Content-Type` field, that are looked at.
 const LOOKED_AT_MAX: usize = 1000;
@@ -35,6 +36,7 @@ pub struct Detector {
     has_parts: bool,
     is_found: bool,
     has_rar: bool,
+    has_signed_data: bool,
 }
 
 impl Detector {
@@ -54,6 +56,11 @@ impl Detector {
     /// True if a part so far is a RAR archive in base64.
     pub fn has_rar(&self) -> bool {
         self.has_rar
+    }
+
+    /// True if a part so far lies within its S/MIME signature.
+    pub fn has_signed_data(&self) -> bool {
+        self.has_signed_data
     }
 
     /// Returns true if a part is encrypted.
@@ -96,8 +103,9 @@ impl Detector {
         let is_readable =
             ["smime-type=signed-data", "smime-type=certs-only"].iter().any(|it| field.contains(it));
         self.has_parts |= kind.starts_with("multipart/");
-        self.is_found |= kind == "multipart/encrypted"
-            || matches!(kind, "application/pkcs7-mime" | "application/x-pkcs7-mime") && !is_readable;
+        let is_smime = matches!(kind, "application/pkcs7-mime" | "application/x-pkcs7-mime");
+        self.is_found |= kind == "multipart/encrypted" || is_smime && !is_readable;
+        self.has_signed_data |= is_smime && field.contains("smime-type=signed-data");
         if kind == "message/rfc822" { Place::Header } else { Place::BodyStart }
     }
 }

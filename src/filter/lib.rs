@@ -14,6 +14,7 @@
 //! | `encrypted` | recognises S/MIME and PGP, and RAR archives |
 //! | `reading`, `excerpt` | a stranger's message as plain text; the parts of a large one that are read |
 //! | `html`, `charset` | the words of HTML; from bytes to text |
+//! | `traps` | keeps the mail of spam traps for training |
 //! | `upkeep` | the leader carries out decisions, and erases what is too old |
 
 pub mod attachments;
@@ -33,4 +34,5 @@ pub mod rules;
 pub mod scanners;
 mod slots;
 pub mod source;
+pub mod traps;
 pub mod upkeep;

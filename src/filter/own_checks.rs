@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_core::queue::quarantine::protection::BannedExtensions;
 use tokio::sync::Semaphore;
 
-use super::attachments::{find_banned, find_banned_quickly};
+use super::attachments::{Searched, find_banned, find_banned_quickly};
 use super::model::features::Features;
 use super::model::weights::Model;
 use super::reading::Reading;
@@ -22,7 +22,7 @@ const NOTE_BYTES_MAX: usize = 100;
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) points: Option<f64>,
-    pub(super) banned_files: Vec<String>,
+    pub(super) files: Searched,
 }
 
 /// The checks of one message.
@@ -47,18 +47,18 @@ impl Wanted {
     fn check(
         self,
         source: &Source,
-        search: impl FnOnce(&[u8], &BannedExtensions) -> Option<Vec<String>>,
+        search: impl FnOnce(&[u8], &BannedExtensions) -> Option<Searched>,
     ) -> Option<Found> {
         let mut message = Vec::with_capacity(source.size() as usize);
         for part in source.parts() {
             message.extend_from_slice(&part.ok()?);
         }
-        let banned_files = self.banned.map_or(Some(Vec::new()), |it| search(&message, &it))?;
+        let files = self.banned.map_or(Some(Searched::default()), |it| search(&message, &it))?;
         let points = self.model.and_then(|model| {
             (!self.is_encrypted || has_readable_text(&Reading::of(&message).text))
                 .then(|| model.points(&Features::of(&message)))
         });
-        Some(Found { points, banned_files })
+        Some(Found { points, files })
     }
 }
 

@@ -130,6 +130,7 @@ impl DomainPolicy {
         let own =
             Exceptions::in_effect(view, &self.owner, &addresses::mailbox_of(view, &self.owner, &mailbox)?)?;
         Ok(Wishes {
+            is_trap: false,
             is_blocked: matches.iter().any(|it| it.entry.blocks()),
             is_allowed: matches.iter().any(|it| !it.entry.blocks()),
             quarantine_at: own.quarantine_at.unwrap_or(self.settings.quarantine_at).0,

@@ -61,7 +61,7 @@ pub fn one_line(text: &str, chars_max: usize) -> String {
 }
 
 /// Splits an entity into its header fields and its body.
-pub(super) fn split(entity: &[u8]) -> (&[u8], &[u8]) {
+pub(crate) fn split(entity: &[u8]) -> (&[u8], &[u8]) {
     header::end(entity).map_or((entity, &[]), |end| (&entity[..end.fields_bytes], &entity[end.body_offset..]))
 }
 
@@ -154,6 +154,14 @@ pub(super) fn shown_author(start: &[u8]) -> String {
     let field = format!("Subject:{}\r\nMIME-Version: 1.0\r\n\r\n", charset::field(&line));
     let parsed = MessageParser::new().parse_headers(field.as_bytes());
     one_line(parsed.as_ref().and_then(|it| it.subject()).unwrap_or_default(), SHOWN_BYTES_MAX)
+}
+
+/// Lists the domains in From, To and Cc.
+pub fn named_domains(start: &[u8]) -> BTreeSet<String> {
+    let header = Header::parse(split(start).0);
+    let addresses =
+        ["From", "To", "Cc"].into_iter().flat_map(|name| header.values(name)).flat_map(author::addresses);
+    addresses.filter_map(|it| Some(it.rsplit_once('@')?.1.into())).collect()
 }
 
 /// True if a file begins with a mail header, also after the `From ` line of an mbox.

@@ -30,6 +30,9 @@ pub const RULES_ON_FILES: [&str; 5] = [
     "MIME_EXE_",
 ];
 
+/// The rules that repeat our own finding that a sender poses as somebody else.
+pub const RULES_ON_POSES: [&str; 3] = ["SPOOF_DISPLAY_NAME", "FROM_NEQ_DISPLAY_NAME", "SPOOF_REPLYTO"];
+
 /// What rspamd is told beside the message: names of request headers with their values.
 pub type Facts = Vec<(&'static str, String)>;
 

@@ -51,6 +51,7 @@ use super::own_checks::{OwnChecks, Wanted};
 use super::rspamd::RULES_ON_FILES;
 use super::slots::Slots;
 use super::source::{ScanError, Source};
+use super::traps::Traps;
 use super::{clamd, encrypted, rspamd};
 
 /// Time for all scans of a message, the wait for a slot included.
@@ -157,6 +158,8 @@ pub struct Scanners {
     answered: Mutex<BTreeSet<Scanner>>,
     slots: Slots,
     own_checks: OwnChecks,
+    /// The writer of the traps' mail.
+    pub traps: Traps,
 }
 
 impl Scanners {
@@ -223,6 +226,7 @@ impl Scanners {
         let Order { facts, source, .. } = &order;
         let sockets = &*sockets;
         let has_rar = detector.has_rar();
+        let has_signed_data = detector.has_signed_data();
         let is_encrypted = detector.finish();
         let wanted = Wanted { model: order.model.clone(), banned: order.banned.clone(), is_encrypted };
         let (spam, virus, own) = tokio::join!(
@@ -234,7 +238,7 @@ impl Scanners {
         let virus = virus?;
         let own = own.ok()??;
         let mut learned = 0.0;
-        let mut has_banned_file = !own.banned_files.is_empty();
+        let mut has_banned_file = !own.files.banned.is_empty();
         if let Answer::Result(scored) = &mut spam {
             if let Some(banned) = &order.banned {
                 // rspamd may read a malformed message in another way, as a mail program might.
@@ -251,13 +255,14 @@ impl Scanners {
         let opens_rar = lock(&self.health).get(&Scanner::Clamd).is_some_and(|it| it.opens_rar);
         let has_closed_archive =
             antivirus.is_some() && (has(RARE_ARCHIVE_RULE) || !opens_rar && (has_rar || has(RAR_RULE)));
-        Some(Scans { spam, virus, is_encrypted, has_closed_archive, learned, has_banned_file })
+        let has_unopened_part = has_closed_archive || has_signed_data || own.files.has_unopened;
+        Some(Scans { spam, virus, is_encrypted, has_unopened_part, learned, has_banned_file })
     }
 
     /// Names the `banned` files of a message. Returns `None` if it cannot be read.
     pub async fn banned_files(&self, source: &Source, banned: BannedExtensions) -> Option<Vec<String>> {
         let wanted = Wanted { banned: Some(banned), ..Wanted::default() };
-        Some(self.own_checks.run(source, wanted).await?.banned_files)
+        Some(self.own_checks.run(source, wanted).await?.files.banned)
     }
 
     async fn ask<'a, T>(

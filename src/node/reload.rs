@@ -371,7 +371,9 @@ impl Reload {
         let mut waiting = waiting(&self.config, new);
         let mut contexts: BTreeMap<SocketAddr, ListenerContext> = contexts.into_iter().collect();
         for (address, listener) in &self.listeners {
+            // The next client shows whether these faults are over.
             listener.get().intake.forget_signing_failure();
+            listener.get().intake.follow_block_lists(None);
             match contexts.remove(address) {
                 Some(context) if lost_name_servers => {
                     let old = listener.get();

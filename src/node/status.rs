@@ -140,6 +140,7 @@ pub(super) fn publish_status(
                 .signing_failure()
                 .or_else(|| delivery.config().signing.why_locked(&intake.queue())),
             why_unverifiable: delivery.config().signing.why_unverifiable(&intake.queue()),
+            block_list_problems: intake.block_list_problems(),
             reload_failures: facts.failures.values().cloned().collect(),
             risks: facts.risks.clone(),
             unnamed_host: facts.unnamed_host.clone(),

@@ -21,7 +21,14 @@ type Group = (&'static str, &'static [Entry]);
 /// The one page that is the same for all customers.
 const ADDRESSES: &str = "/addresses";
 const SERVICE: [Group; 4] = [
-    ("Cluster", &[("Health", "/cluster", ClusterView), ("Our addresses", ADDRESSES, ClusterView)]),
+    (
+        "Cluster",
+        &[
+            ("Health", "/cluster", ClusterView),
+            ("Our addresses", ADDRESSES, ClusterView),
+            ("Spam model", "/cluster/model", ClusterView),
+        ],
+    ),
     ("Customers", &[("All customers", "/customers", CustomersView), ("Usage", "/usage", CustomersView)]),
     ("Resellers", &[("Resellers", "/resellers", CustomersView)]),
     (

@@ -1,7 +1,7 @@
 //! A strict SMTP client that shares no code with the product.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -53,7 +53,23 @@ impl Client {
     /// # Errors
     /// If the node is not there or greets with an error.
     pub fn connect(node: u64, address: &str) -> std::io::Result<Client> {
-        let stream = TcpStream::connect(address)?;
+        Client::greeted(node, TcpStream::connect(address)?)
+    }
+
+    /// As [`Client::connect`], from the loopback network of this number.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn connect_from(network: u16, node: u64, address: &str) -> std::io::Result<Client> {
+        let [high, low] = network.to_be_bytes();
+        let target: SocketAddr = address.parse().map_err(std::io::Error::other)?;
+        let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
+        socket.bind(&SocketAddr::from(([127, high, low, 1], 0)).into())?;
+        socket.connect(&target.into())?;
+        Client::greeted(node, socket.into())
+    }
+
+    fn greeted(node: u64, stream: TcpStream) -> std::io::Result<Client> {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(60)))?;
         stream.set_write_timeout(Some(Duration::from_secs(60)))?;

@@ -4,4 +4,5 @@
 mod common;
 
 mod benchmarks;
+mod replay;
 mod rolling_upgrade;

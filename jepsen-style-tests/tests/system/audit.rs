@@ -104,6 +104,7 @@ admin | "model","action":"prepare" |
 admin | "model","action":"read","with":[DIGEST,0] | filter learn: read model 070707070707
 admin | "model","action":"store","with":[DIGEST,0,""] |
 admin | "model","action":"choose","with":null | filter forget
+admin | "model","action":"roll_back" | filter rollback
 admin | "dkim_revoke","selector":"old" | dkim revoke old
 admin | "customer","action":"suspend","customer":"a.example","suspends":true | customer suspend a.example
 admin | "customer","action":"add_reseller","name":"Partner","administrator":"a@a.example" | reseller add Partner

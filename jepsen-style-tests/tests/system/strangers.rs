@@ -37,10 +37,11 @@ fn rcpt(door: &str, client: &str, sender: &str, recipient: &str) -> u16 {
 fn who_is_in_a_block_list_is_refused() {
     let records = "99.2.0.192.bl A 127.0.0.2\n99.2.0.192.bl TXT \"see https://bl.example/99\"\n\
                    98.2.0.192.bl A 127.255.255.254\n97.2.0.192.bl A 203.0.113.1\n*.all A 127.0.0.2\n\
+                   95.2.0.192.secretsecret.keyed A 127.0.0.2\n95.2.0.192.secretsecret.keyed TXT \"?key=secretsecret\"\n\
                    1.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.8.b.d.0.1.0.0.2.bl A 127.0.0.4\n";
     let Some(knot) = Knot::start(records) else { return };
-    let lists =
-        "block_lists = [\"bl.plain.test\", \"all.plain.test\"]\nexempt_networks = [\"192.0.2.96/32\"]";
+    let lists = "block_lists = [\"bl.plain.test\", \"all.plain.test\", \"secretsecret.keyed.plain.test\"]\n\
+         exempt_networks = [\"192.0.2.96/32\"]";
     let dns = format!("\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n", knot.address());
     let customer = Customer::start();
     let (nodes, doors) = start(lists, &dns);
@@ -56,6 +57,20 @@ fn who_is_in_a_block_list_is_refused() {
         assert_eq!(says(good, "u@test.example"), 250, "{good}");
     }
     assert!(nodes.stderr(1).contains("all.plain.test"), "an operator hears of a list that has everybody");
+    let problems = || String::from_utf8_lossy(&nodes.ask(&["status"]).stdout).into_owned();
+    let refuses = "bl.plain.test blocks nobody: it refuses our queries";
+    assert!(
+        problems().contains(refuses) && problems().contains("all.plain.test blocks nobody"),
+        "{}",
+        problems()
+    );
+    let doctor = jepsen_style_tests::run::nodes::holdfast(&["doctor", "--config", &nodes.config(1)]);
+    assert!(String::from_utf8_lossy(&doctor.stdout).contains("all.plain.test lists every address"));
+    assert_eq!(says("192.0.2.2", "u@test.example"), 250);
+    assert!(!problems().contains(refuses), "a good answer ends the problem");
+    assert_eq!(says("192.0.2.95", "u@test.example"), 554);
+    let log = nodes.maillog(1);
+    assert!(log.contains("blocked using keyed.plain.test; ?key=*") && !log.contains("secretsecret"), "{log}");
     // Lists that do not answer keep nobody waiting for long.
     knot.pause(true);
     let is_soon = |client: &&str| {

@@ -8,6 +8,7 @@ use holdfast_core::queue::tables::greylist::DELAY_MAX_MS as GREYLIST_DELAY_MAX_M
 use holdfast_core::smtp::address::{Mailbox, is_domain};
 
 use super::addresses::clash;
+use super::block_list::BlockList;
 use super::network::Network;
 use super::node_file::Config;
 use super::sections::{
@@ -295,8 +296,15 @@ fn check_delays(smtp: &SmtpSection) -> Result<(), InvalidSetting> {
 
 fn check_zones(smtp: &SmtpSection, dns: &DnsSection) -> Result<(), InvalidSetting> {
     let is_zone = |zone: &String| is_domain(zone.trim_end_matches('.'));
-    if let Some(zone) = smtp.block_lists.iter().find(|zone| !is_zone(zone)) {
-        return invalid("smtp.block_lists", &format!("`{zone}` is not a domain"));
+    for BlockList { zone, name } in smtp.block_lists.iter().map(|it| BlockList::parse(it)) {
+        if !is_zone(&zone) {
+            let remedy =
+                if zone.contains(['=', '*']) { "; leave out Postfix's codes and weights" } else { "" };
+            return invalid("smtp.block_lists", &format!("`{zone}` is not a domain{remedy}"));
+        }
+        if name.is_empty() || !name.bytes().all(|it| it == b' ' || it.is_ascii_graphic()) {
+            return invalid("smtp.block_lists", "needs a name in ASCII after `as`, such as Spamhaus ZEN");
+        }
     }
     if let Some(zone) = dns.unsigned_zones.iter().find(|zone| !is_zone(zone)) {
         return invalid("dns.unsigned_zones", &format!("`{zone}` is not a domain"));

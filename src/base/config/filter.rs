@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use holdfast_core::queue::quarantine::options::Profile;
+use holdfast_core::smtp::address::Mailbox;
 use serde::{Deserialize, Serialize};
 
-use super::quantity::Size;
+use super::quantity::{Size, Span};
 
 /// A scanner of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,8 +45,12 @@ pub struct FilterSection {
     pub full: PathBuf,
     /// The socket of clamd.
     pub clamd: PathBuf,
-    /// The directory for mail that users report, with their customer's consent.
+    /// The directory for mail that users report, with their customer's consent, and for that of the traps.
     pub corpus: PathBuf,
+    /// The addresses that get only spam. `@DOMAIN` stands for all of a domain.
+    pub traps: Vec<String>,
+    /// The time between two rounds of training; zero for none.
+    pub train_every: Span,
 }
 
 impl FilterSection {
@@ -81,6 +86,15 @@ impl FilterSection {
         Some(&*self.corpus).filter(|path| !path.as_os_str().is_empty())
     }
 
+    /// True if `traps` names `address`. A domain's postmaster never is one by `@DOMAIN`.
+    pub fn is_trap(&self, address: &Mailbox) -> bool {
+        let is_postmaster = address.local().eq_ignore_ascii_case("postmaster");
+        self.traps.iter().filter_map(|it| it.rsplit_once('@')).any(|(local, domain)| {
+            domain.eq_ignore_ascii_case(address.domain())
+                && (local.eq_ignore_ascii_case(address.local()) || local.is_empty() && !is_postmaster)
+        })
+    }
+
     /// Checks the section, given the value of `[authentication] domain`.
     pub(super) fn check(&self, identifier: &str) -> Result<(), (&'static str, String)> {
         if let Some((scanner, _)) = self.scanners().next().filter(|_| identifier.is_empty()) {
@@ -92,6 +106,25 @@ impl FilterSection {
                 "filter.full",
                 "must be another rspamd than `local`, which asks nobody outside".into(),
             ));
+        }
+        let is_address = |it: &str| {
+            Mailbox::parse(&if it.starts_with('@') { format!("x{it}") } else { it.into() }).is_ok()
+        };
+        if let Some(trap) = self.traps.iter().find(|it| !it.contains('@') || !is_address(it)) {
+            return Err((
+                "filter.traps",
+                format!("`{trap}` is no address such as old@example.org, or @example.org"),
+            ));
+        }
+        for (key, is_set) in
+            [("filter.traps", !self.traps.is_empty()), ("filter.train_every", !self.train_every.0.is_zero())]
+        {
+            if is_set && self.corpus().is_none() {
+                return Err((
+                    key,
+                    "needs a folder for the mail; set corpus = \"/var/lib/holdfast/corpus\"".into(),
+                ));
+            }
         }
         Ok(())
     }

@@ -10,6 +10,7 @@
 //! | `check`, `location` | validation; the line of an invalid setting |
 //! | `remedy`, `postfix` | the way out of a mistake; our counterparts of Postfix's names |
 //! | `quantity`, `network` | durations, sizes and CIDR networks |
+//! | `block_list` | a DNS block list's zone, and its public name |
 //! | `host` | a host with its port, as people write it |
 //! | `installed` | renewed certificates that stand in for the named files |
 //! | `known_members` | the present members, which stand in for `peers` |
@@ -18,6 +19,7 @@
 pub mod acme;
 mod addresses;
 pub mod authentication;
+pub mod block_list;
 pub mod check;
 pub mod common;
 pub mod drill;

@@ -14,7 +14,8 @@ use super::postfix::counterpart;
 const REFERENCE: &str = include_str!("../../../config/reference.toml");
 
 /// Values for the settings whose default is empty, and so shows no form.
-const EXAMPLES: [(&str, &str); 11] = [
+const EXAMPLES: [(&str, &str); 12] = [
+    ("traps", "[\"old@example.org\"]"),
     ("_networks", "[\"10.20.0.0/24\", \"2001:db8::/64\"]"),
     ("_from", "[\"10.0.0.2\"]"),
     ("block_lists", "[\"zen.spamhaus.org\"]"),

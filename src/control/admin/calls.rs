@@ -123,6 +123,11 @@ pub fn model_prepare() -> Call<ModelReport> {
     call(ModelRequest::Prepare)
 }
 
+/// Goes back to the model before the last automatic one.
+pub fn model_roll_back() -> Call<ModelReport> {
+    call(ModelRequest::RollBack)
+}
+
 /// Reads a part of a model, in base64.
 pub fn model_read(id: ModelId, number: u16) -> Call<String> {
     call(ModelRequest::Read(id, number))

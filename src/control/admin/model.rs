@@ -12,7 +12,7 @@ use crate::operations::Operations;
 use crate::operations::audit_recorder::Scope;
 use crate::operations::error::OperationError;
 
-/// One step. Each may be repeated.
+/// One step. Repeating one does no harm.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(tag = "action", content = "with", rename_all = "snake_case")]
 pub enum ModelRequest {
@@ -26,6 +26,8 @@ pub enum ModelRequest {
     Store(ModelId, u16, String),
     /// Makes a stored model count, or the seed.
     Choose(Option<Learned>),
+    /// Goes back to the model before the last automatic one.
+    RollBack,
 }
 
 impl Operation for ModelRequest {
@@ -53,6 +55,9 @@ impl ModelRequest {
         if let ModelRequest::Read(id, 0) = self {
             return Some(format!("filter learn: read model {}", choice::version(Some(id))));
         }
+        if *self == ModelRequest::RollBack {
+            return Some("filter rollback".into());
+        }
         let ModelRequest::Choose(learned) = self else { return None };
         Some(learned.as_ref().map_or("filter forget".into(), |it| {
             format!(
@@ -78,6 +83,7 @@ impl ModelRequest {
                 operations.read_barrier().await?;
                 return operations.store_model_part(id, number, part.into()).await.map(|()| json!(number));
             }
+            ModelRequest::RollBack => operations.roll_back_model().await?,
             ModelRequest::Choose(learned) => operations.choose_model(learned).await?,
         }
         Ok(json!(operations.model_report().await))

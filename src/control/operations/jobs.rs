@@ -27,6 +27,7 @@ impl Operations {
         background.start("drill_cleanup", RunsOn::Node, self, Self::clean_up_drills);
         background.start("model_loading", RunsOn::Node, self, Self::follow_model);
         background.start("model_parts", RunsOn::Leader, self, Self::keep_model);
+        background.start("model_training", RunsOn::Primary, self, Self::watch_training);
         background.start("quarantine_sizes", RunsOn::Node, self, Self::follow_quarantine_sizes);
         self.steer().await;
     }

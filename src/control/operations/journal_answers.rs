@@ -111,6 +111,7 @@ impl Operations {
             }
             Question::Tail(cursors) => Ok(json!(self.tail(cursors).await?)),
             Question::Uptime => Ok(json!(*lock(&self.uptime))),
+            Question::Examples => Ok(json!(self.own_examples().await?)),
             Question::Counts(stored) => {
                 let journal = self.journal.clone();
                 let offer = holdfast_cluster::blocking(move || journal.offer_counts(&stored)).await;

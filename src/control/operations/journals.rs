@@ -50,6 +50,8 @@ pub enum Question {
     Events(Scope, Time, BTreeMap<String, [Cursor; 2]>),
     /// Asks for the seconds in which it took mail.
     Uptime,
+    /// Asks for the features of the mail that it has collected for training.
+    Examples,
 }
 
 /// Returns the name of a node among those of all clusters, in [`Question::Events`].

@@ -13,7 +13,7 @@
 //! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
 //! | `dkim`, `domain_keys` | the keys that sign the service's own mail; those of the operator's domains |
-//! | `model` | the filter's learned model |
+//! | `model`, `training` | the filter's learned model; the rounds in which the cluster trains it |
 //! | `records` | commit changes of records; the read barrier |
 //! | `quarantine` | read quarantined mail |
 //! | `queue`, `queue_change`, `selector` | list messages; hold, release, retry, return or remove them; select them |
@@ -99,6 +99,7 @@ pub(crate) mod stored_message;
 mod stranded;
 pub mod succession;
 pub mod trace;
+mod training;
 pub mod tunnel;
 pub mod tunnel_state;
 pub mod waiting;

@@ -2,7 +2,7 @@
 //!
 //! The operator's program stores the parts at the primary, and then chooses the model. The leader
 //! of each other cluster fetches the parts from any cluster that has them. Replaced models are
-//! erased.
+//! erased, unless training starts from one, or a rollback would lead to it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use holdfast_core::queue::tables::models::{ModelId, ModelStep, PARTS_MAX};
 use holdfast_core::queue::{Command, feature_level};
 use holdfast_filter::model::choice::{self, Choice, Learned};
 use holdfast_filter::model::in_use::ModelState;
+use holdfast_filter::model::rounds::{Round, Rounds};
 use holdfast_filter::model::weights::Model;
 use holdfast_tenancy::{Timestamp, encode_new};
 use serde::{Deserialize, Serialize};
@@ -55,6 +56,9 @@ pub struct ModelReport {
     /// The operator's choice.
     #[serde(flatten)]
     pub choice: Choice,
+    /// The last rounds of training, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rounds: Vec<Round>,
     /// The nodes of all clusters that answer.
     pub nodes: Vec<NodeModel>,
     /// The clusters that do not.
@@ -68,11 +72,13 @@ pub struct ModelReport {
 /// A question to another cluster.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Question {
+pub(super) enum Question {
     /// Which model does each node use?
     Nodes,
     /// The answer's body is this part.
     Part(ModelId, u16),
+    /// Which mail have the nodes collected for training?
+    Examples,
 }
 
 impl Operations {
@@ -133,6 +139,17 @@ impl Operations {
             .ok_or_else(|| OperationError::NotFound("a part of the model is missing here".into()))
     }
 
+    /// Reads a model; `None` unless this node has it whole.
+    pub(super) async fn stored_model(&self, learned: &Learned) -> Option<Model> {
+        let id = learned.id()?;
+        let mut bytes = Vec::new();
+        for number in 0..learned.parts.min(PARTS_MAX) {
+            bytes.extend(self.model_part(id, number).await.ok()?);
+        }
+        let decode = move || Model::decode(&bytes).ok().filter(|_| choice::id_of(&bytes) == id);
+        holdfast_cluster::blocking(decode).await.ok()?
+    }
+
     /// Makes a stored model count, or for `None` the seed.
     ///
     /// # Errors
@@ -140,22 +157,15 @@ impl Operations {
     pub async fn choose_model(&self, learned: Option<Learned>) -> Result<(), OperationError> {
         self.require_models()?;
         self.read_barrier().await?;
-        if let Some(learned) = &learned {
-            let id = learned.id().unwrap_or_default();
-            let mut parts = Vec::new();
-            for number in 0..learned.parts.min(PARTS_MAX) {
-                parts.extend(self.model_part(id, number).await.ok());
-            }
-            let check = move || {
-                Some(parts.concat()).is_some_and(|it| choice::id_of(&it) == id && Model::decode(&it).is_ok())
-            };
-            if !holdfast_cluster::blocking(check).await.unwrap_or(false) {
-                return Err(OperationError::Refused(
-                    "the model has not arrived whole, so nothing was changed; learn again".into(),
-                ));
-            }
+        if let Some(learned) = &learned
+            && self.stored_model(learned).await.is_none()
+        {
+            return Err(OperationError::Refused(
+                "the model has not arrived whole, so nothing was changed; learn again".into(),
+            ));
         }
-        let value = Some(encode_new(&Choice { learned, at: Some(Timestamp(clock::unix_s())) }));
+        let choice = Choice::of(&lock(&self.queue)).overruled(learned, Timestamp(clock::unix_s()));
+        let value = Some(encode_new(&choice));
         let writes = vec![RecordWrite { key: Choice::key().as_str().into(), value, ttl_ms: None }];
         self.commit_records(RecordChange { writes, ..RecordChange::default() }).await.map(drop)
     }
@@ -192,7 +202,8 @@ impl Operations {
         let filtered_domains = filtered().count();
         let learned_domains = filtered().filter(|it| it.learned).count();
         let version = choice::version(choice.id().as_ref());
-        ModelReport { version, choice, nodes, silent, filtered_domains, learned_domains }
+        let rounds = Rounds::of(&queue).all;
+        ModelReport { version, choice, rounds, nodes, silent, filtered_domains, learned_domains }
     }
 
     /// Answers another cluster.
@@ -202,6 +213,7 @@ impl Operations {
     pub async fn answer_about_model(&self, call: Parcel) -> Result<Parcel, String> {
         Ok(match call.head()? {
             Question::Nodes => Parcel::new(&self.models_of_own_nodes().await, Bytes::new()),
+            Question::Examples => Parcel::new(&self.examples_of_cluster().await, Bytes::new()),
             Question::Part(id, number) => {
                 Parcel::new(&(), self.model_part(id, number).await.map_err(|why| why.to_string())?)
             }
@@ -236,7 +248,7 @@ impl Operations {
             let choice = Choice::of(&queue);
             let made_by = Choice::made_by(&queue);
             let unwanted = queue.models().iter().filter(|(id, it)| {
-                choice.id() != Some(**id)
+                !choice.needs(**id)
                     && (it.changed_by < made_by || it.changed_at.0 + ABANDONED_MS < queue.now().0)
             });
             let unwanted: Vec<(ModelId, LogIndex)> = unwanted.map(|(id, it)| (*id, it.changed_by)).collect();

@@ -75,6 +75,9 @@ pub struct NodeStatus {
     /// The reason why receivers cannot verify what it signs for one of the operator's domains.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why_unverifiable: Option<String>,
+    /// The fault of each block list that blocks nobody.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub block_list_problems: Vec<String>,
     /// Settings with which the node runs, but which are surely a mistake.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub risks: Vec<String>,
@@ -265,7 +268,7 @@ impl NodeStatus {
         let unverifiable =
             self.why_unverifiable.iter().map(|why| format!("receivers cannot verify its signatures: {why}"));
         let others = self.reload_failures.iter().chain(&self.fleet_problems).cloned();
-        let others = others.chain(unsigned).chain(unverifiable);
+        let others = others.chain(unsigned).chain(unverifiable).chain(self.block_list_problems.clone());
         let scanners = self
             .filter
             .iter()

@@ -113,9 +113,13 @@ fn open_uuencoded(search: &mut Search<'_>, text: &[u8], open: Open<'_>) -> Optio
     while let Some(line) = lines.next() {
         let start = line.strip_prefix(b"begin ").map(String::from_utf8_lossy);
         let Some((mode, name)) = start.as_deref().and_then(|it| it.split_once(' ')) else { continue };
-        if !(mode.bytes().all(|it| it.is_ascii_digit())
-            && lines.peek().is_some_and(|it| it.starts_with(b"M")))
-        {
+        // The first character of a line tells its length. Prose hardly fits that.
+        let is_encoded = |line: &&[u8]| match line.trim_ascii_end() {
+            [b'M', ..] => true,
+            [length @ b'!'..=b'L', data @ ..] => data.len() == usize::from(length - b' ').div_ceil(3) * 4,
+            _ => false,
+        };
+        if !(mode.bytes().all(|it| it.is_ascii_digit()) && lines.peek().is_some_and(is_encoded)) {
             continue;
         }
         let mut content = Vec::new();

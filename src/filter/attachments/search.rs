@@ -18,6 +18,23 @@ const NAME_CHARS_MAX: usize = 120;
 pub(super) const HEAD_BYTES: usize = 36 << 10;
 /// The kinds that are opened.
 const CONTAINERS: [&str; 6] = ["zip", "gz", "tar", "tnef", "rar", "7z"];
+/// The kinds that hold files, and are not opened.
+const CLOSED: [&str; 10] = ["ace", "bz2", "cab", "chm", "iso", "lz", "vhd", "vhdx", "xz", "zst"];
+/// The extensions of further such kinds, which have no mark or are not known by it.
+const CLOSED_BY_NAME: [&str; 9] = ["dmg", "gpg", "mbox", "mht", "mhtml", "one", "onepkg", "pgp", "pst"];
+/// The encoded object identifier of `SignedData` (RFC 5652 §5.1).
+const SIGNED_DATA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x02";
+const OLE_START: &[u8] = b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1";
+/// The start of each kind of document that may embed files, and the sign that it does.
+const EMBEDDING: [(&[u8], &[u8]); 6] = [
+    (b"-----BEGIN CMS", b"-----END"),
+    (b"-----BEGIN PKCS7", b"-----END"),
+    (b"%PDF-", b"/EmbeddedFile"),
+    (b"{\\rt", b"\\objdata"),
+    // These are names of streams, in UTF-16: an attachment in Outlook's .msg, and a file in Office.
+    (OLE_START, b"a\0t\0t\0a\0c\0h\0_\0v\0e\0r\0s\0i\0o\0n\0"),
+    (OLE_START, b"O\0l\0e\x001\x000\0N\0a\0t\0i\0v\0e\0"),
+];
 /// The offset and the bytes that mark a kind, and its usual extension.
 const MARKS: [(usize, &[u8], &str); 23] = [
     (0, b"PK\x03\x04", "zip"),
@@ -36,7 +53,7 @@ const MARKS: [(usize, &[u8], &str); 23] = [
     (0, b"\xfd7zXZ\0", "xz"),
     (0, b"\x28\xb5\x2f\xfd", "zst"),
     (0, b"LZIP\x01", "lz"),
-    (0, b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "ole"),
+    (0, OLE_START, "ole"),
     (4, b"1AY&SY", "bz2"),
     (7, b"**ACE**", "ace"),
     (257, b"ustar\0", "tar"),
@@ -63,11 +80,21 @@ pub(super) enum Quote {
     Cut,
 }
 
+/// The result of a search.
+#[derive(Debug, Default)]
+pub struct Searched {
+    /// The names of up to 20 banned files, for people.
+    pub banned: Vec<String>,
+    /// True if a file may hold others that were not checked.
+    pub has_unopened: bool,
+}
+
 /// One search.
 pub(super) struct Search<'a> {
     pub(super) quote: Quote,
     banned: &'a BannedExtensions,
     findings: Vec<String>,
+    has_unopened: bool,
     /// The names of the containers that are open, the outermost first.
     path: Vec<String>,
     files_left: usize,
@@ -103,6 +130,11 @@ fn kind_by_content(head: &[u8]) -> Option<&'static str> {
     is_program.then_some("exe").or(by_mark).or_else(|| has_tar_checksum(head).then_some("tar"))
 }
 
+/// True if a file with this start is `SignedData`, whatever its name and type say.
+fn is_signed_data(head: &[u8]) -> bool {
+    head.first() == Some(&0x30) && memmem::find(&head[..head.len().min(24)], SIGNED_DATA).is_some()
+}
+
 /// Lists the kinds of container that a file is.
 ///
 /// Other bytes may precede a ZIP archive, and a message has no mark. A tar begins with a name, which can feign any mark.
@@ -110,7 +142,14 @@ fn containers_of(file: &File<'_>) -> Vec<&'static str> {
     let by_name = ["zip", "eml"].into_iter().find(|it| extension(file.name).eq_ignore_ascii_case(it));
     let by_content = kind_by_content(file.content).filter(|it| CONTAINERS.contains(it));
     let by_checksum = has_tar_checksum(file.content).then_some("tar").filter(|it| Some(*it) != by_content);
-    by_content.filter(|it| Some(*it) != by_name).into_iter().chain(by_checksum).chain(by_name).collect()
+    let signed = is_signed_data(file.content).then_some("p7m");
+    by_content
+        .filter(|it| Some(*it) != by_name)
+        .into_iter()
+        .chain(by_checksum)
+        .chain(signed)
+        .chain(by_name)
+        .collect()
 }
 
 impl<'a> Search<'a> {
@@ -119,14 +158,20 @@ impl<'a> Search<'a> {
             quote: Quote::No,
             banned,
             findings: Vec::new(),
+            has_unopened: false,
             path: Vec::new(),
             files_left: FILES_MAX,
             bytes_left: bytes_max,
         }
     }
 
-    pub(super) fn finish(self) -> Vec<String> {
-        self.findings
+    pub(super) fn finish(self) -> Searched {
+        Searched { banned: self.findings, has_unopened: self.has_unopened }
+    }
+
+    /// Notes a file whose content is not checked in full. Ordinary mail has such files too.
+    pub(super) fn note_unopened(&mut self) {
+        self.has_unopened = true;
     }
 
     /// Notes a finding about the file `name` in the open container, or without a name about that.
@@ -174,8 +219,7 @@ impl<'a> Search<'a> {
 
     /// True if the start of a file does not suffice.
     pub(super) fn needs_all(&self, start: &File<'_>) -> bool {
-        !containers_of(start).is_empty()
-            || kind_by_content(start.content) == Some("ole") && self.banned.has(BannedExtensions::MACROS)
+        !containers_of(start).is_empty() || EMBEDDING.iter().any(|it| start.content.starts_with(it.0))
     }
 
     /// Checks the name of a file. True if it is banned.
@@ -215,7 +259,16 @@ impl<'a> Search<'a> {
             Some("ole") if self.banned.has(BannedExtensions::MACROS) && has_macros() => {
                 self.note(file.name, ", which has macros");
             }
-            _ => return containers_of(file),
+            kind => {
+                let embeds = |(start, sign): &(&[u8], &[u8])| {
+                    file.content.starts_with(start) && memmem::find(file.content, sign).is_some()
+                };
+                self.has_unopened |=
+                    kind.is_some_and(|it| CLOSED.contains(&it)) || EMBEDDING.iter().any(embeds);
+                self.has_unopened |=
+                    CLOSED_BY_NAME.iter().any(|it| extension(file.name).eq_ignore_ascii_case(it));
+                return containers_of(file);
+            }
         }
         Vec::new()
     }

@@ -24,7 +24,9 @@ fn multipart(boundary: &str, parts: &[String]) -> String {
 
 fn found_with(more: &str, message: &str) -> String {
     let usual = Vec::from(BannedExtensions::recommended()).join(" ");
-    find_banned(message.as_bytes(), &BannedExtensions::parse(&format!("{usual} {more}")).unwrap()).join("; ")
+    find_banned(message.as_bytes(), &BannedExtensions::parse(&format!("{usual} {more}")).unwrap())
+        .banned
+        .join("; ")
 }
 
 fn found(name: &str, content: &[u8]) -> String {
@@ -82,7 +84,7 @@ fn a_file_counts_by_its_name_and_by_its_first_bytes() {
     {
         assert_eq!(found(name, content), "");
     }
-    assert!(find_banned(part("a.exe", PROGRAM).as_bytes(), &BannedExtensions::default()).is_empty());
+    assert!(find_banned(part("a.exe", PROGRAM).as_bytes(), &BannedExtensions::default()).banned.is_empty());
 }
 
 #[test]
@@ -269,8 +271,10 @@ fn what_lies_beyond_a_bound_counts_as_banned() {
         assert!(found_with("", &message).contains(UNSEARCHED), "{message:.80}");
     }
     assert_eq!(found_with("", &"a".repeat(50 << 20)), "");
-    let quickly =
-        |file| find_banned_quickly(part("a.zip", file).as_bytes(), &BannedExtensions::recommended());
+    let quickly = |file| {
+        find_banned_quickly(part("a.zip", file).as_bytes(), &BannedExtensions::recommended())
+            .map(|it| it.banned)
+    };
     assert_eq!([quickly(&large), quickly(&nested(2))], [None, Some(Vec::new())]);
 }
 
@@ -279,6 +283,7 @@ fn no_damage_to_an_archive_breaks_the_search() {
     let seven_zip = include_bytes!("../testdata/script.7z").to_vec();
     for archive in [
         seven_zip,
+        signed(Some(b"Subject: x\r\n\r\nx"), true),
         zip(&[("a", &tar_gz("b", b"x"))]),
         tar_gz("b", b"x"),
         tnef(&[(0x6_9005, b"\x0d\0\x01\x37\x01\0\0\0\x11\0\0\0")]),
@@ -289,4 +294,68 @@ fn no_damage_to_an_archive_breaks_the_search() {
             assert!(found("a", &damaged).len() + found("a", &archive[..at]).len() < 2000);
         }
     }
+}
+
+/// Wraps `content` as `SignedData`. Outlook leaves the lengths open, and cuts the content into pieces.
+fn signed(content: Option<&[u8]>, is_streamed: bool) -> Vec<u8> {
+    let definite =
+        |tag: u8, body: &[u8]| [&[tag, 0x84][..], &(body.len() as u32).to_be_bytes(), body].concat();
+    let wrap = |tag: u8, body: &[u8]| {
+        if is_streamed { [&[tag, 0x80][..], body, &[0, 0]].concat() } else { definite(tag, body) }
+    };
+    let pieces = |bytes: &[u8]| Vec::from_iter(bytes.chunks(7).flat_map(|it| definite(4, it)));
+    let octets = |bytes: &[u8]| if is_streamed { wrap(0x24, &pieces(bytes)) } else { definite(4, bytes) };
+    let oid = |last: u8| [&b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07"[..], &[last]].concat();
+    let inner = wrap(0x30, &[oid(1), content.map(|it| wrap(0xa0, &octets(it))).unwrap_or_default()].concat());
+    let data = wrap(0x30, &[&b"\x02\x01\x01\x31\x00"[..], &inner, b"\x31\x00"].concat());
+    wrap(0x30, &[oid(2), wrap(0xa0, &data)].concat())
+}
+
+#[test]
+fn a_signature_hides_no_file() {
+    let message = multipart("b", &[part("setup.bat", b"rem")]);
+    for is_streamed in [false, true] {
+        let wrapped = signed(Some(message.as_bytes()), is_streamed);
+        assert_eq!(found("smime.p7m", &wrapped), "setup.bat in smime.p7m");
+        assert_eq!(found("scan.dat", &zip(&[("a", &wrapped)])), "setup.bat in a in scan.dat");
+        assert_eq!(found("a.exe.p7m", &signed(Some(b"x"), is_streamed)), "a.exe in a.exe.p7m");
+        assert!(found("smime.p7m", &wrapped[..60]).contains(UNSEARCHED));
+        assert_eq!(found("smime.p7s", &signed(None, is_streamed)), "");
+    }
+}
+
+#[test]
+fn a_name_that_is_shown_backward_hides_no_program() {
+    assert!(found("invoice\u{202e}fdp.exe", b"x").ends_with(".exe"));
+}
+
+#[test]
+fn a_file_that_may_hold_others_is_reported_unless_it_is_opened() {
+    let far_in = |start: &[u8], sign: &[u8]| [start, &vec![b' '; 100_000], sign].concat();
+    let ole = |stream: &str| {
+        far_in(b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", &Vec::from_iter(stream.bytes().flat_map(|it| [it, 0])))
+    };
+    for (name, content, expected) in [
+        ("a.pdf", far_in(b"%PDF-1.7", b"/Type /EmbeddedFile"), true),
+        ("a.pdf", far_in(b"%PDF-1.7", b"/Type /Page"), false),
+        ("a.rtf", far_in(b"{\\rtf1", b"{\\*\\objdata 01}"), true),
+        ("a.msg", ole("__attach_version1.0_#00000000"), true),
+        ("a.doc", ole("WordDocument"), false),
+        ("a.docx", zip(&[("word/embeddings/oleObject1.bin", &ole("\x01Ole10Native"))]), true),
+        ("a.docx", zip(&[("word/document.xml", b"<w/>")]), false),
+        ("a.xz", b"\xfd7zXZ\0\0".into(), true),
+        ("smime.p7m", signed(Some(b"\r\nHello"), false), true),
+        ("smime.p7s", signed(None, false), false),
+        ("a.p7m", b"-----BEGIN CMS-----\nMIAG\n-----END CMS-----".into(), true),
+        ("a.MHT", b"MIME-Version: 1.0".into(), true),
+    ] {
+        let searched = find_banned(part(name, &content).as_bytes(), &BannedExtensions::parse("exe").unwrap());
+        assert_eq!((searched.banned.len(), searched.has_unopened), (0, expected), "{name}");
+    }
+}
+
+#[test]
+fn a_short_uuencoded_file_is_found() {
+    assert_eq!(found_with("", "\r\nbegin 644 setup.bat\r\n#<F5M\r\n`\r\nend\r\n"), "setup.bat");
+    assert_eq!(found_with("", "\r\nbegin 9 to edit setup.bat\r\nAnd then stop.\r\n"), "");
 }

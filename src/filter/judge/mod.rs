@@ -5,6 +5,7 @@
 //! | finding | class | wish |
 //! | --- | --- | --- |
 //! | a virus | `virus` | as the domain's `viruses` says |
+//! | the recipient is a trap | `spam` | quarantine |
 //! | a blocked sender | `blocked` | refuse |
 //! | a file that the domain bans | `banned` | quarantine |
 //! | the message breaks a scanner | `unscannable` | quarantine |
@@ -44,7 +45,7 @@ use holdfast_core::queue::quarantine::{Cause, Class, RULES_MAX, Score, Unchecked
 use holdfast_core::queue::settings::DmarcAction;
 
 use super::clamd::Finding;
-use super::rspamd::{Rule, Scored};
+use super::rspamd::{RULES_ON_POSES, Rule, Scored};
 
 /// The beginnings of the names of rspamd's rules that stand for another class than `spam`.
 const CLASSES_OF_RULES: [(Class, &[&str]); 3] = [
@@ -113,8 +114,8 @@ pub struct Scans {
     pub virus: Answer<Finding>,
     /// True for S/MIME and PGP.
     pub is_encrypted: bool,
-    /// True for an archive that clamd passes over without a word.
-    pub has_closed_archive: bool,
+    /// True for a part that clamd or the search for banned files passes over without a word.
+    pub has_unopened_part: bool,
     /// The part of the score that the learned model gave.
     pub learned: f64,
     /// True if it has a file that the domain bans.
@@ -125,6 +126,13 @@ impl Scans {
     /// Returns the score.
     pub fn score(&self) -> Option<Score> {
         if let Answer::Result(scored) = &self.spam { Some(Score::of(scored.points)) } else { None }
+    }
+
+    /// Takes out the points for a pose, whose treatment the domain has chosen.
+    pub fn discount_pose(&mut self) {
+        if let Answer::Result(scored) = &mut self.spam {
+            scored.remove(&RULES_ON_POSES);
+        }
     }
 
     /// Returns the score without learned points.
@@ -177,7 +185,7 @@ impl Scans {
         let reasons = [
             (self.is_away(), Unchecked::FilterAway),
             (
-                self.is_unscannable() || self.is_beyond_limits() || self.has_closed_archive,
+                self.is_unscannable() || self.is_beyond_limits() || self.has_unopened_part,
                 Unchecked::Unscannable,
             ),
             (self.is_encrypted || has_password, Unchecked::Encrypted),
@@ -220,6 +228,8 @@ impl Action {
 pub struct Wishes {
     /// The name of its mailbox.
     pub mailbox: String,
+    /// True if it is a trap, so that all its mail is spam.
+    pub is_trap: bool,
     /// True if an entry blocks the sender.
     pub is_blocked: bool,
     /// True if an entry allows the sender, and the message has shown that it is theirs.
@@ -262,6 +272,7 @@ impl Case<'_> {
                 VirusAction::Refuse => (Class::Virus, Action::Refuse),
                 VirusAction::Quarantine => (Class::Virus, Action::Quarantine),
             },
+            _ if wishes.is_trap => (Class::Spam, Action::Quarantine),
             _ if wishes.is_blocked => (Class::Blocked, refuse),
             _ if scans.has_banned_file => (Class::Banned, Action::Quarantine),
             _ if scans.is_unscannable() => (Class::Unscannable, Action::Quarantine),

@@ -42,7 +42,7 @@ fn judge(points: f64, facts: &[&str], recipients: &[&str]) -> Vec<(Class, Action
         spam: spam.unwrap_or(Answer::Result(Scored { points, rules })),
         virus: Answer::Result(first(facts, found).unwrap_or(Finding::Clean)),
         is_encrypted: has("encrypted"),
-        has_closed_archive: has("rar"),
+        has_unopened_part: has("rar"),
         learned: if has("learned") { 10.0 } else { 0.0 },
         has_banned_file: has("banned"),
     };
@@ -56,6 +56,7 @@ fn judge(points: f64, facts: &[&str], recipients: &[&str]) -> Vec<(Class, Action
     let treatment = |name: &str| if name.contains("keeps") { Treatment::Quarantine } else { Treatment::Mark };
     let wishes = |name: &&str| Wishes {
         mailbox: name.to_string(),
+        is_trap: false,
         is_blocked: name.contains("blocks"),
         is_allowed: name.contains("allows"),
         quarantine_at: if *name == "lax" { Score(120) } else { settings.quarantine_at.0 },

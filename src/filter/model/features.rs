@@ -5,7 +5,8 @@
 //! source. Stored models depend on these rules and on the hash, so a change needs a new format in
 //! `weights`.
 
-use holdfast_authentication::author::organizational_domain;
+use data_encoding::BASE64;
+use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
 
 use crate::reading::{Heading, Reading};
@@ -17,12 +18,49 @@ const TEXT_CHARS_MAX: usize = 3000;
 const WORD_CHARS_MAX: usize = 30;
 
 /// The slots of one message, in rising order.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
 pub struct Features(Vec<u32>);
 
 /// True for the scripts that put no space between words: Thai, kana and Chinese characters.
 fn stands_alone(c: char) -> bool {
     matches!(c, '$' | '€' | '£' | '%' | '!' | '\u{e00}'..='\u{e7f}' | '\u{3040}'..='\u{9fff}')
+}
+
+/// Shortens a host name. The public suffix list would not do: it changes, and stored models do not.
+fn site(host: &str) -> &str {
+    if host.starts_with('[') {
+        return "[";
+    }
+    let mut labels = host.rsplit('.');
+    let top = labels.next().unwrap_or_default();
+    let second = labels.next().unwrap_or_default();
+    let is_registry =
+        top.len() == 2 && ["ac", "co", "com", "edu", "go", "gov", "ne", "net", "or", "org"].contains(&second);
+    let from = host.rmatch_indices('.').nth(if is_registry { 2 } else { 1 });
+    &host[from.map_or(0, |(at, _)| at + 1)..]
+}
+
+impl From<Features> for String {
+    /// Encodes each slot as three bytes, in base64.
+    fn from(features: Features) -> String {
+        BASE64.encode(&Vec::from_iter(
+            features.0.iter().flat_map(|slot| slot.to_be_bytes().into_iter().skip(1)),
+        ))
+    }
+}
+
+impl TryFrom<String> for Features {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Features, &'static str> {
+        let bytes = BASE64.decode(text.as_bytes()).or(Err("features are not in base64"))?;
+        let slots =
+            Vec::from_iter(bytes.chunks_exact(3).map(|it| u32::from_be_bytes([0, it[0], it[1], it[2]])));
+        let is_valid =
+            slots.is_sorted_by(|a, b| a < b) && slots.last().is_none_or(|it| (*it as usize) < SLOTS);
+        is_valid.then_some(Features(slots)).ok_or("features are out of order or range")
+    }
 }
 
 impl Features {
@@ -95,7 +133,7 @@ impl Features {
     fn add_domain(&mut self, [of_domain, of_top]: [&str; 2], host: &str) {
         // Written samples use this reserved name, which would teach only that they are samples.
         if let Some((_, top)) = host.rsplit_once('.').filter(|(_, top)| *top != "example") {
-            self.add(of_domain, organizational_domain(host));
+            self.add(of_domain, site(host));
             self.add(of_top, top);
         }
     }

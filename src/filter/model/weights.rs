@@ -13,6 +13,8 @@ const UNIT: f32 = 256.0;
 const POINTS_PER_UNIT: f64 = 3.0;
 /// Fewest and most points.
 const POINTS: (f64, f64) = (-5.0, 10.0);
+/// A message with fewer features gets these points at most. A real request to confirm an address reads like a false one.
+const SHORT: (usize, f64) = (30, 5.0);
 /// The name of its rule.
 pub const RULE: &str = "HOLDFAST_LEARNED";
 
@@ -69,7 +71,7 @@ impl Model {
         let slots = features.slots();
         let sum: i64 = slots.iter().map(|slot| i64::from(self.0[*slot as usize])).sum();
         let odds = sum as f64 / f64::from(UNIT) / (slots.len().max(1) as f64).sqrt();
-        (POINTS_PER_UNIT * odds).clamp(POINTS.0, POINTS.1)
+        (POINTS_PER_UNIT * odds).clamp(POINTS.0, if slots.len() < SHORT.0 { SHORT.1 } else { POINTS.1 })
     }
 
     /// Encodes it.

@@ -233,6 +233,7 @@ impl Client {
         let is_asked = names_recipient && !self.has_listed_key && !context.settings.logins;
         if is_asked && self.dnsbl_reason.is_none() {
             let is_untrusted = self.has_untrusted_address(context);
+            context.intake.follow_block_lists(Some(lists.clone()));
             let why = if is_untrusted { lists.reason(self.peer.ip()).await } else { None };
             self.dnsbl_reason = Some(why);
         }

@@ -23,7 +23,8 @@ use holdfast_filter::judge::{Action, Case, Scans, Wishes};
 use holdfast_filter::policy::{self, DomainPolicy};
 use holdfast_filter::scanners::Order;
 use holdfast_filter::source::Source;
-use holdfast_filter::{reading, rspamd};
+use holdfast_filter::{reading, rspamd, traps};
+use holdfast_tenancy::domain::Owner;
 use holdfast_tenancy::filter::place;
 use holdfast_tenancy::filter::senders::{Origin, Remedy};
 use holdfast_tenancy::sending::grant::domain_of;
@@ -230,7 +231,7 @@ impl<'a> Filtering<'a> {
         let scans = context.intake.handles.scanners.scan(order).await;
         let took_s = clock::now().duration_since(began).as_secs_f64();
         context.counters.scan_seconds.observe(took_s);
-        let scans = scans
+        let mut scans = scans
             // Cause: The scanners are overloaded. Remedy: Check their load, and look for a flood in
             // the mail log.
             .ok_or_else(|| Reply::new(451, "4.7.1", "Error: the content filter is busy, try again later"))?;
@@ -238,6 +239,12 @@ impl<'a> Filtering<'a> {
             return Err(filter_away());
         }
         let (wishes, remedy) = self.wishes(source)?;
+        if wishes.iter().all(|it| it.pose.is_some()) {
+            scans.discount_pose();
+        }
+        if wishes.iter().all(|it| it.is_trap) && scans.virus().is_none() {
+            self.keep_trapped(source);
+        }
         let owners = BTreeMap::from_iter(
             self.others.iter().map(|(domain, it)| (domain.to_string(), it.owner.clone())),
         );
@@ -304,6 +311,29 @@ impl<'a> Filtering<'a> {
         })
     }
 
+    /// True if the header names a customer's domain. Its sender's server then sends the same message there.
+    fn names_customer(&self, source: &Source) -> bool {
+        let Some(Ok(start)) = source.parts().next() else { return true };
+        let is_owned = |domain: String| {
+            self.context.intake.queue().records().get(Owner::key(&domain).as_str()).is_some()
+        };
+        reading::named_domains(&start).into_iter().any(is_owned)
+    }
+
+    /// Copies a message that only traps get. A bounce may quote wanted mail, so it is left out.
+    fn keep_trapped(&self, source: &Source) {
+        let intake = &self.context.intake;
+        // The corpus may share its disk with the queue.
+        let is_kept =
+            self.transaction.sender.0.is_some() && intake.quarantine_room(0).spare_bytes > traps::BYTES_MAX;
+        let section = intake.handles.scanners.section();
+        if let Some((corpus, client)) =
+            section.corpus().zip(self.client).filter(|_| is_kept && !self.names_customer(source))
+        {
+            intake.handles.scanners.traps.keep(corpus, client, source);
+        }
+    }
+
     /// True if the message fails DMARC under an enforcing policy.
     fn is_forged(&self) -> bool {
         self.findings().and_then(Findings::failed_policy) > Some(Policy::None)
@@ -347,6 +377,7 @@ impl<'a> Filtering<'a> {
             is_forged: self.is_forged() || claims_own || poses.values().any(|it| it.is_forgery()),
             ..names.origin(sender, self.client)
         };
+        let section = self.context.intake.handles.scanners.section();
         // One lock for each recipient, because Raft waits for the queue.
         let wishes = self.transaction.recipients.iter().map(|to| {
             let policy = self.others.get(to.mailbox.domain()).unwrap_or(&self.policy);
@@ -355,7 +386,9 @@ impl<'a> Filtering<'a> {
             let origin = Origin { is_impostor: pose.is_some(), is_forged, ..origin };
             let own = read(self.context, |view| policy.wishes(view, &to.mailbox, &origin))?;
             let bulk = if names.is_bulk && origin.is_authenticated { own.bulk } else { Treatment::Off };
-            Some(Wishes { pose, bulk, ..own })
+            // No setting of the operator's makes a customer's mail a lesson.
+            let is_trap = policy.owner.customer.is_empty() && section.is_trap(&to.mailbox);
+            Some(Wishes { pose, bulk, is_trap, ..own })
         });
         let wishes: Vec<Wishes> = wishes.collect::<Option<_>>().ok_or_else(filter_away)?;
         if let Some(deferral) =

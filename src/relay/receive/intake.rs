@@ -36,6 +36,7 @@ use holdfast_fleet::FirstCopy;
 use super::handles::Handles;
 use super::limits::partial_quota::PartialQuota;
 use super::limits::receive_memory::ReceiveMemory;
+use super::policy::dnsbl::Dnsbl;
 
 /// Attempts to withdraw the pieces of an abandoned message.
 const ABANDON_TRIES: usize = 8;
@@ -84,6 +85,8 @@ pub struct Intake {
     expects_restore: bool,
     /// The last failure to sign a client's mail, and its time.
     signing_failure: Mutex<Option<(Instant, String)>>,
+    /// The block lists that the listeners ask.
+    block_lists: Mutex<Option<Arc<Dnsbl>>>,
 }
 
 impl Intake {
@@ -109,6 +112,7 @@ impl Intake {
             partial_quota: Arc::default(),
             expects_restore: false,
             signing_failure: Mutex::default(),
+            block_lists: Mutex::default(),
         }
     }
 
@@ -139,7 +143,17 @@ impl Intake {
         *lock(&self.signing_failure) = Some((clock::now(), why));
     }
 
-    /// Forgets that failure, because the keys have been read again.
+    /// Sets the block lists whose problems it reports.
+    pub fn follow_block_lists(&self, lists: Option<Arc<Dnsbl>>) {
+        *lock(&self.block_lists) = lists;
+    }
+
+    /// Words the fault of each block list that blocks nobody.
+    pub fn block_list_problems(&self) -> Vec<String> {
+        lock(&self.block_lists).iter().flat_map(|it| it.problems()).collect()
+    }
+
+    /// Forgets the last failure to sign, because the keys have been read again.
     pub fn forget_signing_failure(&self) {
         *lock(&self.signing_failure) = None;
     }

@@ -12,11 +12,13 @@
 //! | `fleet` | the link to the other datacenters |
 //! | `names` | the node's names and addresses in DNS |
 //! | `own_mail`, `own_domains` | DKIM, SPF and DMARC of our own mail; of the operator's domains |
+//! | `block_lists` | the answers of the DNS block lists |
 //! | `smarthost` | the name and certificate that customers send to |
 //! | `scanners` | rspamd and clamd, and their confinement |
 //! | `start` | the part that `holdfast check` runs: what would stop a start |
 //! | `finding` | results and their report |
 
+mod block_lists;
 mod disk;
 mod files;
 mod finding;
@@ -70,6 +72,7 @@ pub fn examine(file: &Path) -> anyhow::Result<Vec<Finding>> {
             .await;
         own_domains::check(&config, domains, egress, findings.about("signing")).await;
         own_mail::check(&config, &answers.running(), egress, findings.about("own mail")).await;
+        block_lists::check(&config, findings.about("DNS")).await;
         smarthost::check(&config, findings.about("sending")).await;
         scanners::check(&config, findings.about("filter")).await;
     }));

@@ -2,6 +2,7 @@
 
 mod digests;
 pub(crate) mod disasters;
+mod everyday;
 mod journey;
 mod learning;
 mod life_events;
@@ -17,6 +18,7 @@ mod scanners;
 mod senders;
 mod sharing;
 mod staff;
+mod training;
 mod unblocking;
 
 use crate::common::authentication::{arrived, said};

@@ -274,6 +274,8 @@ impl Sample {
             "Whether the node lacks the learned model that was chosen.",
             is_missing.into(),
         );
+        let failing = self.status.block_list_problems.len() as u64;
+        out.one("block_lists_failing", "Block lists that block nobody, because of their answers.", failing);
         let Some(filter) = &self.status.filter else { return };
         let has_old_lists = filter.scanners.values().any(|it| it.has_old_lists);
         out.one("filter_lists_old", "Whether a mirrored list is over three days old.", has_old_lists.into());

@@ -44,3 +44,19 @@ fn the_shipped_model_fits_the_features_of_this_version() {
     let right = mail.iter().filter(|it| (model.points(&it.0) > 0.0) == it.1).count();
     assert!(mail.len() > 1400 && right * 10 > mail.len() * 9, "{right} of {}", mail.len());
 }
+
+#[test]
+fn the_shipped_model_alone_brings_no_everyday_mail_near_the_quarantine() {
+    let model = model();
+    let all = super::everyday::messages();
+    assert!(all.len() >= 20 * 9 && !all.iter().any(|(_, message)| message.contains('{')));
+    let points = all.iter().map(|(title, message)| (title, model.points(&Features::of(message.as_bytes()))));
+    assert_eq!(Vec::from_iter(points.filter(|it| it.1 >= 5.0)), []);
+}
+
+#[test]
+fn a_short_note_that_reads_like_phishing_is_not_quarantined_for_its_words_alone() {
+    let note =
+        "Subject: Verify your email address\r\n\r\nPlease click here to verify it: https://lab.example/v";
+    assert!(model().points(&Features::of(note.as_bytes())) < 7.0);
+}

@@ -197,7 +197,7 @@ fn people_card(form: &Form, asks_consent: bool) -> Markup {
         p.muted { "They never see mail with a virus, and must always request the release of mail with a forged sender, an impersonation or a banned file." }
         div.columns { @for (name, label) in RIGHTS { (form.select(name, label, choices_of_right(name))) } }
         @if asks_consent {
-            (form.radios("share_reports", "Reports", &consent).hint("Our staff may read reported mail to improve the rules. It is erased when you withdraw this."))
+            (form.radios("share_reports", "Reports", &consent).hint("The filter may learn from reported mail, and our staff may read it. It is erased when you withdraw this."))
         }
     };
     ui::card("What mailbox users may do", fields)

@@ -1,8 +1,9 @@
-//! Pages for the filter: a domain's settings, a mailbox's exceptions, and sender lists.
+//! Pages for the filter: a domain's settings, a mailbox's exceptions, senders, and the model.
 
 mod domain;
 pub(super) mod fields;
 mod mailbox;
+mod model;
 mod presets;
 mod protection;
 pub(super) mod senders;
@@ -12,5 +13,6 @@ use crate::routes::Routes;
 pub(super) fn routes(routes: &mut Routes) {
     domain::routes(routes);
     mailbox::routes(routes);
+    model::routes(routes);
     senders::routes(routes);
 }

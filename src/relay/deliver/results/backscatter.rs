@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use holdfast_authentication::author::organizational_domain;
+use holdfast_authentication::author::registered_domain;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::retry::is_expired;
@@ -34,7 +34,7 @@ impl Backscatter {
     /// Counts a queued DSN, once.
     pub(crate) fn note(&mut self, id: MessageId, domain: &str) {
         if let Entry::Vacant(free) = self.all.entry(id) {
-            let site = free.insert(organizational_domain(domain).into());
+            let site = free.insert(registered_domain(domain).into());
             *self.by_site.entry(site.clone()).or_default() += 1;
         }
     }
@@ -71,7 +71,7 @@ impl Backscatter {
 
     /// True if another DSN to `domain` fits. Its site may have as many as are left for all others.
     pub(crate) fn has_room(&self, domain: &str, max: usize) -> bool {
-        let own = self.by_site.get(organizational_domain(domain)).copied().unwrap_or(0);
+        let own = self.by_site.get(registered_domain(domain)).copied().unwrap_or(0);
         let left = |times: usize| max.saturating_mul(times).saturating_sub(self.all.len());
         own < left(2) || own == 0 && left(4) > 0
     }
@@ -90,10 +90,15 @@ mod tests {
             ("mail.shop.co.example", "co.example"),
             ("mail.shop.co.uk", "shop.co.uk"),
             ("shop.co.uk", "shop.co.uk"),
+            ("mx.clinic.on.ca", "clinic.on.ca"),
+            ("mx.school.k12.ca.us", "school.k12.ca.us"),
+            ("mx.shop.xn--55qx5d.cn", "shop.xn--55qx5d.cn"),
+            ("a.b.duckdns.org", "duckdns.org"),
+            ("a.b.c.compute.amazonaws.com", "amazonaws.com"),
             ("[192.0.2.1]", "["),
             ("[IPv6:2001:db8::1]", "["),
         ] {
-            assert_eq!(organizational_domain(domain), expected);
+            assert_eq!(registered_domain(domain), expected);
         }
     }
 

@@ -1,8 +1,7 @@
-//! DNS block lists (RFC 5782). A list is ignored if it does not answer in time, or if it lists
-//! every address.
+//! DNS block lists (RFC 5782), which are asked before an untrusted client's first recipient.
 //!
-//! The lists are asked before an untrusted client's first recipient. One that lists every address
-//! is named on standard error.
+//! A list is ignored while it has a [`Fault`]. The answers for real clients show that, and the next
+//! good answer ends it. It is a problem of the node meanwhile.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +11,7 @@ use std::time::{Duration, Instant};
 use hickory_resolver::proto::rr::{RData, RecordType};
 use holdfast_base::clock;
 use holdfast_base::config;
+use holdfast_base::config::block_list::BlockList;
 use holdfast_base::dns::Dns;
 use holdfast_base::dns::answer::LookupFailure;
 use holdfast_base::sync::lock;
@@ -44,10 +44,24 @@ pub struct Dnsbl {
 }
 
 struct Zone {
-    name: String,
-    /// Whether it was said that it has everybody.
-    has_warned: AtomicBool,
+    list: BlockList,
     backoff: Mutex<TimeoutBackoff>,
+    /// The fault of its last answers, and their number.
+    fault: Mutex<Option<(Fault, u32)>>,
+}
+
+/// The reason why a list blocks nobody.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Fault {
+    /// It is slow, or its lookups fail.
+    #[error("gives no answer; check [dns] servers, and the zone's name")]
+    Silent,
+    /// Its answer is an error code, or no address of a list.
+    #[error("refuses our queries; use a resolver of your own, and check your key and quota")]
+    Refusing,
+    /// It lists an address that no list has.
+    #[error("lists every address; take it out of block_lists")]
+    ListsAll,
 }
 
 /// How often a list did not answer since it last did, and when it was last asked then.
@@ -112,9 +126,12 @@ impl Dnsbl {
         if zones.is_empty() {
             return Ok(None);
         }
-        let zone = |name: &String| {
-            let (has_warned, backoff) = Default::default();
-            Arc::new(Zone { name: name.clone(), has_warned, backoff })
+        let zone = |entry: &String| {
+            Arc::new(Zone {
+                list: BlockList::parse(entry),
+                backoff: Mutex::default(),
+                fault: Mutex::default(),
+            })
         };
         Ok(Some(Dnsbl {
             dns: Arc::new(Dns::new(dns)?),
@@ -122,6 +139,26 @@ impl Dnsbl {
             permits: Semaphore::new(LOOKUPS_MAX),
             has_warned: AtomicBool::new(false),
         }))
+    }
+
+    /// Words the fault of each list that blocks nobody. One lost answer is none.
+    pub fn problems(&self) -> Vec<String> {
+        let of = |zone: &Arc<Zone>| {
+            let is_lasting =
+                |(fault, count): &(Fault, u32)| *fault != Fault::Silent || *count >= TIMEOUTS_MAX;
+            let (fault, _) = (*lock(&zone.fault)).filter(is_lasting)?;
+            Some(format!("its block list {} blocks nobody: it {fault}", zone.list.name))
+        };
+        self.zones.iter().filter_map(of).collect()
+    }
+
+    /// Asks each list, by its name, whether it has the test address of RFC 5782 §5.
+    pub async fn try_all(&self) -> Vec<(&str, Result<bool, Fault>)> {
+        let mut results = Vec::new();
+        for zone in &self.zones {
+            results.push((&*zone.list.name, zone.blocks(&self.dns, IpAddr::from([127, 0, 0, 2])).await));
+        }
+        results
     }
 
     /// Why mail is not taken from a client, if a list has it: the first one to say so.
@@ -155,45 +192,62 @@ impl Zone {
     }
 
     /// Whether it has an address.
-    async fn lists(&self, dns: &Dns, address: IpAddr) -> Result<bool, LookupFailure> {
-        let about = name(address, &self.name);
+    async fn lists(&self, dns: &Dns, address: IpAddr) -> Result<bool, Fault> {
+        let about = name(address, &self.list.zone);
         let answer = timeout(QUERY_TIMEOUT, dns.lookup_plain(&about, RecordType::A)).await;
         if self.backoff().note(answer.is_ok(), clock::now()) {
             tracing::warn!(
-                zone = self.name,
+                zone = self.list.name,
                 "this block list does not answer in time: it has nobody until it does"
             );
         }
-        match answer.unwrap_or_else(|_| Err(LookupFailure::Failed("no answer in time".into()))) {
-            Ok(found) => Ok(found.records.iter().any(is_listing)),
-            Err(LookupFailure::NoName | LookupFailure::NoRecords) => Ok(false),
-            Err(failed) => Err(failed),
+        match answer {
+            Ok(Ok(found)) if found.records.iter().any(is_listing) => Ok(true),
+            Ok(Ok(found)) if found.records.iter().any(|it| matches!(it, RData::A(_))) => Err(Fault::Refusing),
+            Ok(Ok(_) | Err(LookupFailure::NoName | LookupFailure::NoRecords)) => Ok(false),
+            Ok(Err(_)) | Err(_) => Err(Fault::Silent),
+        }
+    }
+
+    /// Whether it has an address, and can be believed.
+    async fn blocks(&self, dns: &Dns, address: IpAddr) -> Result<bool, Fault> {
+        if !self.lists(dns, address).await? {
+            return Ok(false);
+        }
+        // No list has this address (RFC 5782 §5). Some that are given up list everybody.
+        if self.lists(dns, IpAddr::from([127, 0, 0, 1])).await? { Err(Fault::ListsAll) } else { Ok(true) }
+    }
+
+    /// Notes the fault of an answer, and logs a new one.
+    fn note(&self, fault: Option<Fault>) {
+        let mut last = lock(&self.fault);
+        let earlier = last.filter(|it| Some(it.0) == fault).map_or(0, |it| it.1);
+        *last = fault.map(|it| (it, earlier.saturating_add(1)));
+        let zone = &self.list.name;
+        match fault.filter(|_| earlier == 0) {
+            Some(Fault::ListsAll) => tracing::warn!(
+                zone,
+                "this block list has everybody, and counts for nothing: take it out of block_lists"
+            ),
+            Some(Fault::Refusing) => tracing::warn!(zone, "this block list {}", Fault::Refusing),
+            Some(Fault::Silent) | None => {}
         }
     }
 
     /// What it says of a client that it has.
     async fn reason(&self, dns: &Dns, client: IpAddr) -> Option<Arc<str>> {
-        if self.lists(dns, client).await != Ok(true) {
+        let blocks = self.blocks(dns, client).await;
+        self.note(blocks.err());
+        if blocks != Ok(true) {
             return None;
         }
-        // No list has this address (RFC 5782 §5): one that does has everybody, as some do that are given up.
-        let has_everybody = self.lists(dns, IpAddr::from([127, 0, 0, 1])).await;
-        if has_everybody != Ok(false) {
-            if has_everybody == Ok(true) && !self.has_warned.swap(true, Ordering::Relaxed) {
-                tracing::warn!(
-                    zone = self.name,
-                    "this block list has everybody, and counts for nothing: take it out of block_lists"
-                );
-            }
-            return None;
-        }
-        let mut reason = format!("Client host [{client}] blocked using {}", self.name);
-        let about = name(client, &self.name);
+        let mut reason = format!("Client host [{client}] blocked using {}", self.list.name);
+        let about = name(client, &self.list.zone);
         let text = timeout(REASON_TIMEOUT, dns.lookup_plain(&about, RecordType::TXT)).await;
         let text = text.ok().and_then(Result::ok).and_then(|found| found.texts().into_iter().next());
         if let Some(text) = text.filter(|text| !text.is_empty()) {
             reason += "; ";
-            reason.extend(text.chars().take(REASON_CHARS_MAX));
+            reason.extend(self.list.without_key(&text).chars().take(REASON_CHARS_MAX));
         }
         Some(reason.into())
     }

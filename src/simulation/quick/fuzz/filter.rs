@@ -27,7 +27,8 @@ pub(super) fn filtered_mail(input: &[u8]) -> u64 {
     }
     assert!(!reading.text.replace('\n', "").contains(is_hostile));
     let attached = [b"Content-Type: application/octet-stream\r\n\r\n", input].concat();
-    let banned = [input, &attached].map(|it| find_banned(it, &BannedExtensions::recommended())).concat();
+    let banned =
+        [input, &attached].map(|it| find_banned(it, &BannedExtensions::recommended()).banned).concat();
     assert!(banned.len() <= 40 && !banned.concat().contains(is_hostile), "{banned:?}");
     assert!(Features::of(input).slots().len() <= 4 * input.len());
     let known = Known { is_on: true, own: vec!["hillside.example".into()], ..Known::default() };

@@ -147,6 +147,7 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("ModelMissing", 5, "model_missing", "0+0", "1+0"),
     ("ModelOld", 60, "model_timestamp_seconds", "0+0", "-2600000+0"),
     ("FilterListsOld", 60, "filter_lists_old", "0+0", "1+0"),
+    ("BlockListFailing", 60, "block_lists_failing", "0+0", "1+0"),
     ("TraceShortened", 60, "trace_shortened_to_seconds", "0+0", "600000+0"),
     ("CapacityLow", 15, "capacity_used{bound='addresses'}", "79+0", "80+0"),
     ("CountsFull", 15, "counts_full", "0+0", "1+0"),
