@@ -156,3 +156,9 @@ pub fn tar(how: &str, archive: &Path, dir: &Path, args: &[&str]) {
     let status = Command::new("tar").arg(how).arg(archive).arg("-C").arg(dir).args(args).status();
     assert!(status.is_ok_and(|status| status.success()), "tar {how} {args:?}");
 }
+
+/// Returns what `route list` printed when the archive in `files` was written, in today's terms.
+pub fn routes(files: &std::path::Path) -> String {
+    let text = std::fs::read_to_string(files.join("routes.txt")).expect("the archive has it");
+    text.replace("  guarded", "  customer route")
+}

@@ -156,12 +156,16 @@ pub(super) fn shown_author(start: &[u8]) -> String {
     one_line(parsed.as_ref().and_then(|it| it.subject()).unwrap_or_default(), SHOWN_BYTES_MAX)
 }
 
-/// Lists the domains in From, To and Cc.
+/// Lists the domains of the author and of all recipients in the header, each with its parents.
 pub fn named_domains(start: &[u8]) -> BTreeSet<String> {
     let header = Header::parse(split(start).0);
-    let addresses =
-        ["From", "To", "Cc"].into_iter().flat_map(|name| header.values(name)).flat_map(author::addresses);
-    addresses.filter_map(|it| Some(it.rsplit_once('@')?.1.into())).collect()
+    let names = ["From", "To", "Cc", "Bcc", "Resent-From", "Resent-To", "Resent-Cc"];
+    let mut all = BTreeSet::new();
+    for address in names.into_iter().flat_map(|name| header.values(name)).flat_map(author::addresses) {
+        let domain = address.rsplit('@').next();
+        all.extend(std::iter::successors(domain, |it| Some(it.split_once('.')?.1)).map(String::from));
+    }
+    all
 }
 
 /// True if a file begins with a mail header, also after the `From ` line of an mbox.

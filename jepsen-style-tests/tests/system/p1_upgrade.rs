@@ -368,7 +368,7 @@ fn assert_mail_and_tables(nodes: &Nodes, files: &tempfile::TempDir) {
     let waiting = MESSAGES as u64 + 3;
     wait_for("the queue", TIMEOUT, || nodes.queued() == Some(waiting));
     let routes = String::from_utf8(nodes.insist(&["route", "list"]).stdout).unwrap();
-    assert_eq!(routes, std::fs::read_to_string(files.path().join("routes.txt")).unwrap());
+    assert_eq!(routes, kept::routes(files.path()));
 
     let new_client = "203.0.113.1";
     assert_eq!(rcpt(new_client, "ann@listed.example"), 250);

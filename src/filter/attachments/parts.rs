@@ -114,7 +114,7 @@ fn open_uuencoded(search: &mut Search<'_>, text: &[u8], open: Open<'_>) -> Optio
         let start = line.strip_prefix(b"begin ").map(String::from_utf8_lossy);
         let Some((mode, name)) = start.as_deref().and_then(|it| it.split_once(' ')) else { continue };
         // The first character of a line tells its length. Prose hardly fits that.
-        let is_encoded = |line: &&[u8]| match line.trim_ascii_end() {
+        let is_encoded = |line: &&[u8]| match line.strip_suffix(b"\r").unwrap_or(line) {
             [b'M', ..] => true,
             [length @ b'!'..=b'L', data @ ..] => data.len() == usize::from(length - b' ').div_ceil(3) * 4,
             _ => false,

@@ -357,5 +357,6 @@ fn a_file_that_may_hold_others_is_reported_unless_it_is_opened() {
 #[test]
 fn a_short_uuencoded_file_is_found() {
     assert_eq!(found_with("", "\r\nbegin 644 setup.bat\r\n#<F5M\r\n`\r\nend\r\n"), "setup.bat");
+    assert_eq!(found_with("", "\r\nbegin 644 setup.bat\r\n!<@  \r\n \r\nend\r\n"), "setup.bat");
     assert_eq!(found_with("", "\r\nbegin 9 to edit setup.bat\r\nAnd then stop.\r\n"), "");
 }

@@ -53,7 +53,7 @@ fn traps_and_reports_teach_a_model_that_ends_with_a_rollback_or_with_consent() {
     panel.wait_mail("ann@acme.example", 0);
     assert!(!files_contain(&panel.nodes.dir().join("corpus-1"), b"ferritin"));
     // Nor is mail that names a customer in its header.
-    send(0, TRAP, &letter(&format!("{TRAP}, ann@acme.example"), "Results", "The transferrin is normal."));
+    send(0, TRAP, &letter(&format!("{TRAP}, ann@lab.acme.example"), "Results", "The transferrin is normal."));
     wait_for("a round", PATIENCE, || model(&panel)["rounds"][0]["result"] == "too_little_spam");
 
     // The reports must not be the newest mail, which is never taught.

@@ -120,7 +120,7 @@ fn p1_a_kept_cluster_with_mail_and_customers_becomes_a_fleet_without_a_pause() {
 
     let waiting = kept + history.len() as u64;
     fleet.wait_status("new", "new", |own| own["copies"] == waiting);
-    let routes = std::fs::read_to_string(files.path().join("routes.txt")).unwrap();
+    let routes = kept::routes(files.path());
     assert_eq!(fleet.run("new", "route list"), routes);
     assert_eq!(fleet.recipient_reply("new", 2, "ann@listed.example"), Some(250));
     assert_eq!(fleet.recipient_reply("new", 2, "eve@listed.example"), Some(550));

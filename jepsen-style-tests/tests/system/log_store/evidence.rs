@@ -113,7 +113,7 @@ fn the_files_are_signed_and_strangers_text_stays_text() {
         .assert_ok();
     for (topic, text, result) in [
         ("stuff", "x", "is no topic"),
-        ("staff", "We are compliant.", "auditor's judgement"),
+        ("staff", "We are compliant.", "auditor's verdict"),
         ("staff", "All are <b>screened.", "1 statement"),
     ] {
         std::fs::write(

@@ -57,6 +57,8 @@ fn each_period_ends_on_its_day_and_a_wrong_clock_deletes_nothing() {
         go_to(day, hour);
         wait_for(&format!("{wanted:?} on day {day}, after {:?}", state()), PATIENCE, || state() == wanted);
     };
+    // Rows become files at the start of the next hour, so the store must have them an hour before.
+    go_to(0, 21);
     expect(0, 22, [true, true, true, false]);
     assert!(
         panel

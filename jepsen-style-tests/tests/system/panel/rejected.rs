@@ -5,7 +5,7 @@ use jepsen_style_tests::panel::filter::{STRANGER, letter};
 use jepsen_style_tests::panel::{Mail, PATIENCE, Panel, REJECTIONS_LEVEL, Tenant};
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
-use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::customer::{Chunks, Customer};
 use jepsen_style_tests::tools::{files_contain, free_port, wait_for};
 use serde_json::{Value, json};
 
@@ -180,6 +180,22 @@ fn p3_rejected_mail_is_listed_with_the_quarantine_and_leaves_only_by_a_decision(
     wait_for("its fate", PATIENCE, || {
         ann.open(&format!("{list}/{again}")).text().contains("Your mail server has taken it")
     });
+}
+
+#[test]
+fn an_unknown_recipient_does_not_hide_why_other_mail_is_rejected() {
+    let panel = Panel::start();
+    let (acme, sender) = with_acme(&panel);
+    let reply = || panel.api().get(&acme.domain_path).json()["status"]["reply"].to_string();
+    panel.server.set_chunks(Chunks::NotOffered);
+    panel.server.set_refusal("DATA", Some("554 5.3.0 Content filter failed"));
+    send(&panel, ANN, "Results");
+    wait_for("the reply", PATIENCE, || reply().contains("Content filter failed"));
+    panel.server.set_refusal("RCPT", Some("550 5.1.1 User unknown"));
+    send(&panel, BOB, "Mistyped");
+    wait_for("the bounce", PATIENCE, || !bounces(&sender).is_empty());
+    wait_for("its count", PATIENCE, || panel.api().get(&acme.domain_path).body.contains("last 2 recipients"));
+    assert_has(&reply(), &["Content filter failed"]);
 }
 
 #[test]

@@ -206,7 +206,7 @@ impl LastResultsWriter {
         let gist =
             |it: &LastResults| (it.outcome, it.rejections, it.taken.len(), (!is_shared).then_some(it.node));
         let before = gist(&note.last_results);
-        let reply_before = std::mem::take(&mut note.last_results.reply);
+        let reply_before = note.last_results.reply.clone();
         note.last_results.add(seen, now, by.node);
         let is_delivered = seen.outcome == Outcome::Delivered;
         let is_repaired = is_delivered && (is_test || before.0 == Some(Outcome::Refused));

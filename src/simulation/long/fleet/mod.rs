@@ -61,8 +61,13 @@ fn p1_quarantine_outlasts_a_burnt_primary() {
     let choose = |world: &mut World| {
         lock(&world.ledger).judges_mail = true;
         world.go_on(Duration::from_secs(5)).unwrap();
-        assert!(lock(&world.running()[&4].queue).quarantine_usage(None).items > 20);
-        assert!(lock(&world.running()[&4].queue).rejected_usage(None).items > 0);
+        // People decide about rejected mail all the time, so at some moments there is none.
+        let has_both = |world: &World| {
+            let nodes = world.running();
+            let queue = lock(&nodes[&4].queue);
+            queue.quarantine_usage(None).items > 20 && queue.rejected_usage(None).items > 0
+        };
+        world.wait_until(Duration::from_secs(30), "quarantined and rejected mail", has_both).unwrap();
         vec![(Episode::Burn, 0)]
     };
     seeded(1, move || run(1, choose)).unwrap();
