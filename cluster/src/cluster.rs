@@ -131,14 +131,24 @@ impl PlacementWatch {
 }
 
 /// See [`Cluster::role_watch`].
-pub struct RoleWatch(WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>);
+pub struct RoleWatch {
+    metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    seen: RaftServerMetrics<TypeConfig>,
+}
 
 impl RoleWatch {
     /// Waits for the next change; one that came since the last call counts.
     pub async fn changed(&mut self) {
-        if self.0.changed().await.is_err() {
-            std::future::pending::<()>().await;
+        while self.metrics.changed().await.is_ok() {
+            let current = self.metrics.borrow_watched();
+            // A follower's last contact changes with each entry, and says nothing about its role.
+            self.seen.last_leader_contact = current.last_leader_contact;
+            if self.seen != *current {
+                self.seen = current.clone();
+                return;
+            }
         }
+        std::future::pending().await
     }
 }
 
@@ -238,7 +248,9 @@ impl Cluster {
 
     /// Returns a watch on this node's role, the term, the leader and the members.
     pub fn role_watch(&self) -> RoleWatch {
-        RoleWatch(self.raft().server_metrics())
+        let metrics = self.raft().server_metrics();
+        let seen = metrics.borrow_watched().clone();
+        RoleWatch { metrics, seen }
     }
 
     /// Returns a watch on leadership and the placed index.

@@ -15,7 +15,7 @@ use holdfast_simulation::world::World;
 use holdfast_simulation::{judge, number, profile, sites};
 
 /// The count to keep. Lower it with each gain; raise it only for a reason that the commit gives.
-const INSTRUCTIONS: u64 = 670_000;
+const INSTRUCTIONS: u64 = 630_000;
 /// Parts of the names of the functions that do not count.
 const DEBUG_ONLY: [&str; 3] = ["validit", "::vote::", "io_id::IOId"];
 /// The number of clients that send at once.
