@@ -301,6 +301,14 @@ fn bouncing_finding(flow: &Flow) -> Option<String> {
         .then(|| format!("Most mail bounces: {bounced} of the last {} recipients.", bounced + delivered))
 }
 
+/// True if two polls in a row, under one leader, find that the cluster accepts no mail.
+///
+/// A single poll may have met members that were just starting, and would be shown until the next.
+pub(super) fn keeps_refusing(earlier: Option<&ClusterReport>, report: &ClusterReport) -> bool {
+    let refuses = |it: &ClusterReport| it.leader == report.leader && Members::of(it).refusal().is_some();
+    earlier.is_some_and(refuses) && refuses(report)
+}
+
 #[cfg(test)]
 mod tests {
     use holdfast_base::tls::certificate::Certificate;
@@ -308,8 +316,8 @@ mod tests {
 
     use super::*;
 
-    /// Judges three healthy nodes, after `edit` has changed the leader's status.
-    fn judge(edit: fn(&mut NodeStatus), verdict: Verdict) -> (Health, String) {
+    /// Returns a poll of three healthy nodes, after `edit` has changed the leader's status.
+    fn poll(edit: fn(&mut NodeStatus)) -> ClusterReport {
         let mut report =
             ClusterReport { leader: Some(1), voters: [1, 2, 3].into(), ..ClusterReport::default() };
         for id in 1..=3_u64 {
@@ -325,10 +333,25 @@ mod tests {
                 .nodes
                 .insert(id, (Member { address: String::new(), admin: String::new(), placement }, Some(node)));
         }
+        report
+    }
+
+    fn judge(edit: fn(&mut NodeStatus), verdict: Verdict) -> (Health, String) {
+        let report = poll(edit);
         let drill =
             DrillRecord { drill: "freeze".into(), title: String::new(), started_at: Timestamp(0), verdict };
         let (health, findings) = Members::of(&report).judge(Some(&Flow::default()), Some(&drill));
         (health, findings.concat())
+    }
+
+    #[test]
+    fn customers_hear_of_a_refusal_only_from_its_second_poll() {
+        let healthy = poll(|_| ());
+        let refusing = poll(|status| status.why_not = Some(NotAccepting::CatchingUp));
+        let leaderless = ClusterReport { leader: None, ..refusing.clone() };
+        let earlier = [None, Some(&healthy), Some(&leaderless), Some(&refusing)];
+        assert_eq!(earlier.map(|it| keeps_refusing(it, &refusing)), [false, false, false, true]);
+        assert!(!keeps_refusing(Some(&refusing), &healthy));
     }
 
     #[test]

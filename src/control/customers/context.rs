@@ -71,8 +71,8 @@ pub struct Service {
     settings: Reloadable<ServiceSettings>,
     /// The last poll of [`Service::watch_members`].
     pub(super) last_report: Reloadable<Option<ClusterReport>>,
-    /// True if another cluster of the fleet took mail at that poll.
-    pub(super) is_mail_taken_elsewhere: Reloadable<bool>,
+    /// True if neither this cluster nor another of its fleet took mail at that poll.
+    pub(super) accepts_no_mail: Reloadable<bool>,
     /// The mail that waits in the fleet's other clusters, and the time at which it was counted.
     elsewhere: Reloadable<Elsewhere>,
     counted_at: tokio::sync::Mutex<Option<Instant>>,
@@ -92,7 +92,7 @@ impl Service {
             search: std::sync::Mutex::default(),
             settings: Reloadable::new(settings),
             last_report: Reloadable::new(None),
-            is_mail_taken_elsewhere: Reloadable::new(false),
+            accepts_no_mail: Reloadable::new(false),
             elsewhere: Reloadable::default(),
             counted_at: tokio::sync::Mutex::default(),
         })

@@ -34,7 +34,7 @@ impl Service {
         let needed = |profile| [self.filter_section().scorer(profile), Some(Scanner::Clamd)];
         Faults {
             lifetime_s,
-            accepts_no_mail: members.refusal().is_some() && !*self.is_mail_taken_elsewhere.get(),
+            accepts_no_mail: *self.accepts_no_mail.get(),
             lacks_scanner: [Profile::Local, Profile::Full].map(|it| members.all_lack_one_of(&needed(it))),
         }
     }

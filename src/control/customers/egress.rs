@@ -18,6 +18,7 @@ use holdfast_tenancy::egress::{Announcement, Egress, EgressRecord, MemberPoll, P
 use holdfast_tenancy::{Event, Permission, Realm, RealmName, ServiceError, ServiceResult};
 
 use super::caller::Caller;
+use super::cluster_health::keeps_refusing;
 use super::context::Service;
 use crate::operations::node_status::NodeStatus;
 
@@ -31,7 +32,8 @@ impl Service {
         loop {
             let report = self.operations.cluster.shared_report().await;
             let is_taken = self.datacenters().iter().any(|it| it.takes_mail && !it.answers_here);
-            self.is_mail_taken_elsewhere.set(is_taken);
+            let is_refused = keeps_refusing(Option::as_ref(&self.last_report.get()), &report);
+            self.accepts_no_mail.set(is_refused && !is_taken);
             self.last_report.set(Some(report));
             self.operations.background.announce(Topic::MemberPoll);
             job.rest(POLL_INTERVAL).await;
