@@ -161,7 +161,11 @@ fn p3_rejected_mail_is_listed_with_the_quarantine_and_leaves_only_by_a_decision(
         attempts() > before && api.get(&format!("{list}/{again}")).status == 200
     });
     api.post(&format!("{list}/{returned}/return"), Value::Null).assert_ok();
-    api.post(&format!("{list}/{deleted}/delete"), Value::Null).assert_ok();
+    let deletion = format!("{list}/{deleted}/delete");
+    api.post(&deletion, Value::Null).assert_status(403).assert_text("Only the customer");
+    let seen_by_staff = panel.superuser().browser.open(&format!("{list}/{deleted}"));
+    assert!(!seen_by_staff.assert_text("Return to sender").text().contains("Delete without"));
+    panel.key(&admin, &[]).post(&deletion, Value::Null).assert_ok();
     wait_for("the return", PATIENCE, || bounces(&sender).len() == 2);
     assert_has(&bounces(&sender)[1], &["Canary returned", "Mailbox is full", "Status: 5.2.2"]);
     wait_for("the erasure", PATIENCE, || !files_contain(panel.nodes.dir(), b"Canary"));

@@ -210,6 +210,12 @@ impl Caller {
         })
     }
 
+    /// True if the caller may delete an item. Rejected mail may be good, and its sender is not told.
+    pub(super) fn may_delete(&self, item: &Item) -> bool {
+        self.principal.has(Permission::QuarantineRecover)
+            && (!item.is_rejected() || self.speaks_for_customer())
+    }
+
     /// True if the caller may have rejected mail bounced.
     pub(super) fn may_return(&self, item: &Item) -> bool {
         item.is_rejected()
@@ -268,7 +274,7 @@ impl Caller {
         let judgement = item.judgement();
         let class = item.judged().class;
         let recover = self.right_to_recover(view, item)?;
-        let delete = self.principal.has(Permission::QuarantineRecover);
+        let delete = self.may_delete(item);
         let of_former_domain = place::is_lost(view, item.quarantine_owner())?;
         let for_former_holder =
             beginnings::before(view, item.quarantine_owner(), &item.judged().mailbox, None)?

@@ -41,6 +41,8 @@ const DIVERTED: &str = "Our staff or your reseller have changed the destination 
                         who may read the message can release it.";
 const NO_RETURN: &str =
     "Only mail that your server has rejected can be returned, and only by an administrator.";
+const NO_DELETION: &str = "Only the customer can delete mail that its server has rejected. You can deliver it \
+                           again, or return it to its sender.";
 /// Why mail for a domain that the customer has lost stays where it is.
 pub const FORMER_DOMAIN: &str =
     "Its domain is no longer yours, so it cannot be released. You can read or delete it.";
@@ -247,6 +249,9 @@ impl Caller {
                     }
                     _ if choice.act == QuarantineAct::Return && !self.may_return(&item) => {
                         (ItemState::Forbidden, false, NO_RETURN.into())
+                    }
+                    _ if choice.act == QuarantineAct::Discard && !self.may_delete(&item) => {
+                        (ItemState::Forbidden, false, NO_DELETION.into())
                     }
                     RecoverRight::No if is_recovery && self.could_divert(tx, &item)? => {
                         (ItemState::Forbidden, false, DIVERTED.into())

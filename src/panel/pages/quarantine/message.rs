@@ -120,14 +120,14 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
         }
         @if item.of_former_domain { p { (FORMER_DOMAIN) } }
         @else if item.recover == RecoverRight::No { p { "Only an administrator can release it." } }
-        @if choices.delete {
+        @if choices.delete || choices.send_back {
             (form.post(html! {
                 @if choices.report {
                     (form.checkbox("report", "Report it: as not spam if I release it, as spam if I delete it")
                         .hint("Our staff then keep a copy, and may read it to improve the filter."))
                 }
                 div.actions.choices { (buttons) }
-                @if is_rejected { (ui::details("Delete it instead", deletion)) }
+                @if is_rejected && choices.delete { (ui::details("Delete it instead", deletion)) }
             }))
         }
         p.small.muted {
