@@ -11,8 +11,9 @@
 //! | whoever has verified a new domain | its first destination, and its first list |
 //!
 //! A new domain has no mail to protect, so the right to its first list ends with its first message.
-//! A first destination that has failed its check, and has never taken mail, can be corrected for a
-//! week. A change outlasts the consent under which it was made.
+//! It also ends when a node restarts, because a crash loses the newest counts of mail. A first
+//! destination that has failed its check, and has never taken mail, can be corrected for a week. A
+//! change outlasts the consent under which it was made.
 
 use super::activity::ActorKind;
 use super::counts::{self, DAY_S};
@@ -97,7 +98,7 @@ pub fn is_first_list(view: &View<'_>, caller: &Principal, claim: &Domain) -> Ser
     let Some(proven_at) = claim.proven_at.filter(|_| is_first) else { return Ok(false) };
     // The list also serves the domain's alias domains.
     for member in place::family(view, &place::quarantine_owner_of(claim)) {
-        // A node writes its counts later, and may die before that.
+        // An overloaded journal does not count every message.
         let waiting = view.waiting(&member.domain).map_or(0, |it| it.recipients)
             + view.rejected(&member.domain).recipients;
         let tests = if member.domain == claim.name { waiting_tests(view, claim)? } else { 0 };

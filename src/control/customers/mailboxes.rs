@@ -29,11 +29,14 @@ use serde::Serialize;
 use super::caller::Caller;
 use super::list_work::{in_background, stopping};
 use super::warnings::Warnings;
+use crate::operations::journals::Question;
 
 /// Time for which others wait after the latest entry of an unfinished change.
 const LOADING_S: u64 = 30;
 /// Attempts at a change that accepts any version and keeps losing races.
 const ATTEMPTS_MAX: usize = 32;
+const MAIL_UNKNOWN: &str = "A part of our service does not answer, so we cannot tell whether this domain has had \
+                            mail. Try again later, or load the list without aliases.";
 
 /// One page of a domain's mailboxes.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -314,8 +317,11 @@ impl Caller {
             // An export that comes back changes nobody's addresses.
             let is_same = !links_new_name
                 && in_background(move || stored.links()).await??.by_name == regrouping.links.by_name;
-            if !is_same && !self.read(|view| routing_right::is_first_list(view, &self.principal, domain))? {
-                self.read(|view| self.require_may_route(view, customer))?;
+            if !is_same
+                && let Err(refusal) = self.read(|view| self.require_may_route(view, customer))
+                && !self.is_first_list(domain).await?
+            {
+                return Err(refusal);
             }
             planned.plan.warnings.extend(warnings::of_regrouping(&owner, &regrouping));
         } else if is_whole && self.read(|view| addresses::count_further(view, &owner))? > 0 {
@@ -324,6 +330,27 @@ impl Caller {
             planned.plan.warnings.push(text.into());
         }
         Ok((planned, feed))
+    }
+
+    /// As [`routing_right::is_first_list`], but also asks each node, because the counts of mail lag.
+    async fn is_first_list(&self, claim: &Domain) -> ServiceResult<bool> {
+        let by_records = || self.read(|view| routing_right::is_first_list(view, &self.principal, claim));
+        if !by_records()? {
+            return Ok(false);
+        }
+        let family = self.read(|view| Ok(place::family(view, &quarantine_owner_of(claim))))?;
+        let domains = family.into_iter().map(|it| it.domain).collect();
+        let question = Question::Uncounted(domains, claim.proven_at.unwrap_or_default().0);
+        let answers = self.service.operations.ask_journals::<bool>(&question, &[]).await;
+        if answers.items.contains(&true) {
+            return Ok(false);
+        }
+        if answers.clusters.iter().any(|it| it.nodes.is_empty() || !it.absent.is_empty()) {
+            return Err(ServiceError::Refused(MAIL_UNKNOWN.into()));
+        }
+        // A node forgets its counts once they are replicated, which may have happened meanwhile.
+        self.service.catch_up().await?;
+        by_records()
     }
 
     /// Changes the list, and then who has which of its addresses.

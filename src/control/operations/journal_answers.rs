@@ -112,6 +112,12 @@ impl Operations {
             Question::Tail(cursors) => Ok(json!(self.tail(cursors).await?)),
             Question::Uptime => Ok(json!(*lock(&self.uptime))),
             Question::Examples => Ok(json!(self.own_examples().await?)),
+            Question::Uncounted(domains, since_unix_s) => {
+                let journal = self.journal.clone();
+                let answer =
+                    holdfast_cluster::blocking(move || journal.may_have_received(&domains, since_unix_s));
+                Ok(json!(answer.await.map_err(super::trace::interrupted)?))
+            }
             Question::Counts(stored) => {
                 let journal = self.journal.clone();
                 let offer = holdfast_cluster::blocking(move || journal.offer_counts(&stored)).await;

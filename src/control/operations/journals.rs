@@ -44,6 +44,8 @@ pub enum Question {
     },
     /// Asks for the counts that it offers, unless their serial is among these.
     Counts(Vec<u64>),
+    /// Asks whether these domains may have received mail, since a Unix time, that is not counted yet.
+    Uncounted(Vec<String>, u64),
     /// Asks for its journal after these cursors.
     Tail([Cursor; 2]),
     /// Asks for a customer's events after its cursors among these, or without any from this time on.

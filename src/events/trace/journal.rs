@@ -42,6 +42,8 @@ pub struct Journal {
     pub customers_turn: tokio::sync::Mutex<()>,
     /// Customers' mail that is not in the replicated counts yet.
     tally: Mutex<Tally>,
+    /// A crash before this time may have lost counts.
+    opened_unix_s: u64,
     /// Locked before `tally`.
     tally_file: Mutex<TallyFile>,
     /// See [`Ownership::may_save_counts`].
@@ -87,6 +89,7 @@ impl Journal {
             searching: Mutex::default(),
             customers_turn: tokio::sync::Mutex::default(),
             tally: Mutex::new(tally),
+            opened_unix_s: clock::unix_s(),
             tally_file: Mutex::new(tally_file),
             saves_counts: AtomicBool::new(false),
             shortened_to_s: AtomicU64::new(u64::MAX),
@@ -191,6 +194,12 @@ impl Journal {
             file.save(&self.tally);
         }
         lock(&self.tally).offer().filter(|_| !file.is_outdated)
+    }
+
+    /// True if one of `domains` may have received mail here since then that the replicated counts lack. Blocks.
+    pub fn may_have_received(&self, domains: &[String], since_unix_s: u64) -> bool {
+        self.flush();
+        self.opened_unix_s > since_unix_s || lock(&self.tally).has_received(domains)
     }
 
     /// Returns a part's files as they are now, and their keys. Blocks.

@@ -83,6 +83,17 @@ impl Tally {
         self.offers.front().cloned()
     }
 
+    /// True if one of `domains` has received mail that may not be in the replicated counts.
+    pub(super) fn has_received(&self, domains: &[String]) -> bool {
+        let waiting = self.domains.iter().filter_map(|(name, it)| Some((name.split_once('/')?.1, it)));
+        let offered =
+            self.offers.iter().flat_map(|it| &it.domains).map(|(_, domain, it)| (domain.as_str(), it));
+        waiting
+            .chain(offered)
+            .filter(|(domain, _)| domains.iter().any(|it| it == domain))
+            .any(|(_, tally)| tally.hours.values().any(|it| it.get(Measure::Received) > 0))
+    }
+
     /// Returns what to save if it has changed: JSON, or `None` if it is empty.
     pub(super) fn take_changes(&mut self) -> Option<Option<String>> {
         if !std::mem::take(&mut self.has_changed) {

@@ -1,5 +1,7 @@
 //! What a reseller may set up for a customer, and what becomes of that when the customer leaves.
 
+use std::time::Duration;
+
 use jepsen_style_tests::panel::filter::STRANGER;
 use jepsen_style_tests::panel::smarthost::{Login, Submitter};
 use jepsen_style_tests::panel::{Api, Chromium, PATIENCE, Panel};
@@ -68,32 +70,50 @@ fn p5_a_proof_gives_its_maker_only_the_first_destination_and_the_first_list() {
 
 #[test]
 fn p5_the_right_to_the_first_list_ends_with_the_first_message() {
-    let panel = start();
+    let mut panel = start();
     let north = panel.reseller("North IT", "owner");
-    let bay = json!({ "name": "Bay", "domain": "bay.example", "administrator": "bay@people.example" });
-    let domain =
-        format!("/customers/{}/domains/bay.example", north.api.post("/customers", bay).string("/id"));
-    let record = north.api.get(&domain);
-    panel.dns.set(&record.string("/proof_record/name"), "TXT", &[&record.string("/proof_record/value")]);
-    north.api.post(&format!("{domain}/proof"), Value::Null).assert_ok();
-    let hosts = [format!("relay.example:{}", panel.server_port())];
-    north.api.put(&format!("{domain}/route"), json!({ "hosts": hosts, "tls": "opportunistic" })).assert_ok();
+    let [waiting, delivered, quiet] = ["waiting", "delivered", "quiet"].map(|name| {
+        let administrator = format!("{name}@people.example");
+        let customer =
+            json!({ "name": name, "domain": format!("{name}.example"), "administrator": administrator });
+        let id = north.api.post("/customers", customer).assert_ok().string("/id");
+        let domain = format!("/customers/{id}/domains/{name}.example");
+        let record = north.api.get(&domain);
+        panel.dns.set(&record.string("/proof_record/name"), "TXT", &[&record.string("/proof_record/value")]);
+        north.api.post(&format!("{domain}/proof"), Value::Null).assert_ok();
+        let hosts = [format!("relay.example:{}", panel.server_port())];
+        north
+            .api
+            .put(&format!("{domain}/route"), json!({ "hosts": hosts, "tls": "opportunistic" }))
+            .assert_ok();
+        format!("{domain}/mailboxes?force=true")
+    });
     let joined = json!({ "addresses": ["it"], "aliases": { "it": ["ceo"] } });
-    let load = |query: &str| north.api.put(&format!("{domain}/mailboxes?force=true{query}"), joined.clone());
-    load("&dry_run=true").assert_ok();
+    let try_list = |path: &str| north.api.put(&format!("{path}&dry_run=true"), joined.clone());
+    for path in [&waiting, &delivered, &quiet] {
+        try_list(path).assert_ok();
+    }
 
-    panel.api().on(1).get("/customers").assert_ok();
-    said(&panel, "route pause bay.example --because test");
-    panel.stranger(1).send_as(STRANGER, "ceo@bay.example").unwrap();
-    load("").assert_status(403).assert_text("Only the customer");
-    said(&panel, "route resume bay.example");
-    panel.wait_mail("ceo@bay.example", 0);
-    wait_for("the end of the message", PATIENCE, || said(&panel, "queue list --json").is_empty());
-    wait_for("the message's count", PATIENCE, || load("&dry_run=true").status == 403);
-    north
-        .api
-        .put(&format!("{domain}/mailboxes?force=true"), json!({ "addresses": ["it", "ceo"] }))
-        .assert_ok();
+    panel.api().on(2).get("/customers").assert_ok();
+    said(&panel, "route pause waiting.example --because test");
+    panel.stranger(2).send_as(STRANGER, "ceo@waiting.example").unwrap();
+    north.api.put(&waiting, joined.clone()).assert_status(403).assert_text("Only the customer");
+    said(&panel, "route resume waiting.example");
+
+    // The message is gone long before its count is replicated.
+    panel.stranger(2).send_as(STRANGER, "boss@delivered.example").unwrap();
+    panel.wait_mail("boss@delivered.example", 0);
+    panel.nodes.wait_drained(PATIENCE);
+    try_list(&delivered).assert_status(403);
+    north.api.put(&delivered, json!({ "addresses": ["it", "ceo"] })).assert_ok();
+    try_list(&quiet).assert_ok();
+
+    // A node that crashed may have taken mail, and lost its count. Times are compared in seconds.
+    std::thread::sleep(Duration::from_secs(1));
+    panel.nodes.kill(3);
+    wait_for("the refusal", PATIENCE, || try_list(&quiet).body.contains("cannot tell whether"));
+    panel.nodes.start(3);
+    wait_for("the end of the right", PATIENCE, || try_list(&quiet).status == 403);
 }
 
 #[test]
