@@ -60,14 +60,18 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     panel.dns.set("other.example", "A", &["127.0.0.1"]);
     panel.nodes.route("*", &format!("other.example:{port}"));
     waits_because("certificate");
-    // A bounce to the partner waits likewise.
+    // A bounce to the partner waits likewise, whatever the returned message asked for.
     said(&panel, "route pause acme.example --because test");
-    let returned = encrypted.send_as(LAB, ANN).unwrap();
-    said(&panel, &format!("queue expire {returned} --yes"));
-    wait_for("the bounce's attempt", PATIENCE, || {
-        said(&panel, "queue list --json")
-            .lines()
-            .any(|it| it.contains("mx.lab.example") && it.contains("certificate"))
+    let plain = encrypted.send_as(LAB, ANN).unwrap();
+    let envelope = [&format!("MAIL FROM:<{LAB}> REQUIRETLS"), &format!("RCPT TO:<{ANN}>"), "DATA"];
+    for step in envelope.into_iter().chain(["Subject: Results\r\n\r\nNormal\r\n."]) {
+        assert!(encrypted.0.say(&format!("{step}\r\n")).unwrap() < 400, "{step}");
+    }
+    let with_requiretls = encrypted.0.text().rsplit(' ').next().unwrap().to_string();
+    said(&panel, &format!("queue expire {plain} {with_requiretls} --yes"));
+    wait_for("the bounces' attempts", PATIENCE, || {
+        let listed = said(&panel, "queue list --json");
+        listed.lines().filter(|it| it.contains("mx.lab.example") && it.contains("certificate")).count() == 2
     });
     said(&panel, "route resume acme.example");
     assert!(panel.mails("kim@lab.example").is_empty() && !postfix.maillog().contains("status=sent"));

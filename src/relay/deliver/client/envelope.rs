@@ -8,6 +8,7 @@
 use holdfast_base::config::EightBit;
 use holdfast_core::queue::Message;
 use holdfast_core::queue::content::Content;
+use holdfast_core::queue::message::TlsRequest;
 use holdfast_core::smtp::reply::ReceivedReply;
 
 /// What a host offers.
@@ -135,7 +136,9 @@ pub fn envelope_commands(
         commands.mail += " SMTPUTF8";
     }
     // Whether it may go to this host at all was asked before it was connected to.
-    if offered.require_tls && envelope.extensions.tls.is_required() {
+    // A DSN to a partner may be about mail with REQUIRETLS, which its own request no longer shows.
+    let request = envelope.extensions.tls;
+    if offered.require_tls && (request.is_required() || request == TlsRequest::Partner) {
         commands.mail += " REQUIRETLS";
     }
     if offered.dsn {

@@ -250,10 +250,7 @@ impl Notifier {
             // Returned content needs the message's protection (RFC 8689 §5). A waiver covers only
             // the policies of the recipients' domains, not the sender's.
             tls: match message.envelope.extensions.tls {
-                TlsRequest::Required if is_to_partner => TlsRequest::Strict,
-                TlsRequest::None | TlsRequest::Waived | TlsRequest::Encrypted if is_to_partner => {
-                    TlsRequest::Partner
-                }
+                _ if is_to_partner => TlsRequest::Partner,
                 TlsRequest::Waived => TlsRequest::None,
                 request => request,
             },
