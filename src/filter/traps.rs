@@ -7,12 +7,11 @@
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_base::config::network::Network;
 use holdfast_core::text::hex;
 use tokio::sync::Semaphore;
 
@@ -37,6 +36,14 @@ pub struct Traps(Arc<Semaphore>);
 impl Default for Traps {
     fn default() -> Traps {
         Traps(Arc::new(Semaphore::new(WRITES_MAX)))
+    }
+}
+
+/// Returns the /16, or in IPv6 the /32. One sender easily rents several smaller networks in it.
+fn network_of(client: IpAddr) -> IpAddr {
+    match client.to_canonical() {
+        IpAddr::V4(address) => Ipv4Addr::from_bits(address.to_bits() & (u32::MAX << 16)).into(),
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 96)).into(),
     }
 }
 
@@ -87,7 +94,7 @@ impl Traps {
     /// Copies a message from `client` in the background.
     pub fn keep(&self, corpus: &Path, client: IpAddr, source: &Source) {
         let Ok(permit) = self.0.clone().try_acquire_owned() else { return };
-        let network = Network::around(client).prefix().0.to_string();
+        let network = network_of(client).to_string();
         let corpus = corpus.to_owned();
         let source = source.clone();
         tokio::task::spawn_blocking(move || {
@@ -113,4 +120,11 @@ fn one_network_keeps_only_its_share_and_no_repeats() {
     assert_eq!(newest_first(&folder_in(corpus.path())).len(), 2);
     prune(corpus.path(), holdfast_base::clock::unix_s() + 2 * KEPT_S).unwrap();
     assert!(newest_first(&folder_in(corpus.path())).is_empty());
+}
+
+#[test]
+fn neighboring_networks_are_one_source() {
+    let of = |client: &str| network_of(client.parse().unwrap()).to_string();
+    assert_eq!(["198.51.100.7", "198.51.3.1", "::ffff:198.51.9.9"].map(of), ["198.51.0.0"; 3]);
+    assert_eq!(["2001:db8:1::1", "2001:db8:2::1"].map(of), ["2001:db8::"; 2]);
 }

@@ -64,7 +64,7 @@ impl Client {
         let [high, low] = network.to_be_bytes();
         let target: SocketAddr = address.parse().map_err(std::io::Error::other)?;
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
-        socket.bind(&SocketAddr::from(([127, high, low, 1], 0)).into())?;
+        socket.bind(&SocketAddr::from(([127, low, high, 1], 0)).into())?;
         socket.connect(&target.into())?;
         Client::greeted(node, socket.into())
     }

@@ -311,13 +311,14 @@ impl<'a> Filtering<'a> {
         })
     }
 
-    /// True if the header names a customer's domain. Its sender's server then sends the same message there.
-    fn names_customer(&self, source: &Source) -> bool {
+    /// True if envelope or header suggest that a customer has sent the same message, or gets it too.
+    fn may_be_customers(&self, source: &Source) -> bool {
         let Some(Ok(start)) = source.parts().next() else { return true };
         let is_owned = |domain: String| {
             self.context.intake.queue().records().get(Owner::key(&domain).as_str()).is_some()
         };
-        reading::named_domains(&start).into_iter().any(is_owned)
+        let sender = self.transaction.sender.0.as_ref().map(|it| it.domain().to_lowercase());
+        self.transaction.is_split || reading::named_domains(&start).into_iter().chain(sender).any(is_owned)
     }
 
     /// Copies a message that only traps get. A bounce may quote wanted mail, so it is left out.
@@ -328,7 +329,7 @@ impl<'a> Filtering<'a> {
             self.transaction.sender.0.is_some() && intake.quarantine_room(0).spare_bytes > traps::BYTES_MAX;
         let section = intake.handles.scanners.section();
         if let Some((corpus, client)) =
-            section.corpus().zip(self.client).filter(|_| is_kept && !self.names_customer(source))
+            section.corpus().zip(self.client).filter(|_| is_kept && !self.may_be_customers(source))
         {
             intake.handles.scanners.traps.keep(corpus, client, source);
         }

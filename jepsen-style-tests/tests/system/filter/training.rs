@@ -54,6 +54,14 @@ fn traps_and_reports_teach_a_model_that_ends_with_a_rollback_or_with_consent() {
     assert!(!files_contain(&panel.nodes.dir().join("corpus-1"), b"ferritin"));
     // Nor is mail that names a customer in its header.
     send(0, TRAP, &letter(&format!("{TRAP}, ann@lab.acme.example"), "Results", "The transferrin is normal."));
+    // Nor is mail whose envelope names one.
+    let Submitter(mut client) = panel.stranger(1);
+    let text = letter(TRAP, "Results", "The transferrin is low.") + ".";
+    let envelope =
+        [&format!("MAIL FROM:<{STRANGER}>"), &format!("RCPT TO:<{TRAP}>"), "RCPT TO:<ann@acme.example>"];
+    let replies =
+        envelope.into_iter().chain(["DATA", &text]).map(|it| client.say(&format!("{it}\r\n")).unwrap());
+    assert_eq!(Vec::from_iter(replies), [250, 250, 452, 354, 250]);
     wait_for("a round", PATIENCE, || model(&panel)["rounds"][0]["result"] == "too_little_spam");
 
     // The reports must not be the newest mail, which is never taught.

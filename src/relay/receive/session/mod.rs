@@ -150,6 +150,8 @@ pub struct Session {
     deferral: Option<Reply>,
     /// Chunks of a refused message that may still arrive without counting as errors.
     chunks_in_flight: u64,
+    /// True once a recipient was put off because its domain cannot share a transaction.
+    has_split: bool,
 }
 
 impl Session {
@@ -167,6 +169,7 @@ impl Session {
             rejected_recipients: 0,
             deferral: None,
             chunks_in_flight: 0,
+            has_split: false,
         };
         let greeting = session.greeting();
         (session, greeting)
@@ -479,7 +482,15 @@ impl Session {
         self.rejected_recipients = 0;
         let user = self.user.clone();
         let forwarded_for = self.forwarded_for.take();
-        Transaction { helo, sender, recipients, parameters: with, user, forwarded_for }
+        Transaction {
+            helo,
+            sender,
+            recipients,
+            parameters: with,
+            user,
+            forwarded_for,
+            is_split: self.has_split,
+        }
     }
 
     fn auth(
@@ -690,6 +701,7 @@ impl Session {
         let other = recipients.first().map(|first| first.mailbox.domain());
         let other = other.filter(|other| !may_relay && !other.eq_ignore_ascii_case(mailbox.domain()));
         if other.is_some_and(|other| !policy.may_share_transaction([other, mailbox.domain()])) {
+            self.has_split = true;
             // Cause: The domains' rules differ. Remedy: None. The client sends it separately.
             return simple(452, "4.5.3", "Error: multiple destination domains, send this recipient again");
         }
