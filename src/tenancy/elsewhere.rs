@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::backlog::DomainBacklog;
 use holdfast_core::queue::fleet::Cell;
+use holdfast_core::queue::quarantine::ItemId;
 use holdfast_core::queue::rejected_index::DomainRejections;
 use serde::{Deserialize, Serialize};
 
@@ -59,8 +60,17 @@ pub struct Rejected {
 }
 
 impl Rejected {
-    fn of(own: &DomainRejections) -> Rejected {
-        Rejected { recipients: own.usage().items, oldest_unix_s: own.oldest_unix_s() }
+    /// Leaves out the mail of the domain's former owners, which is the oldest.
+    fn of(queue: &Queue, name: &str, all: &DomainRejections) -> Rejected {
+        let is_foreign = |item: &ItemId| {
+            queue.message(item.message).is_some_and(|it| queue.has_other_owner(&it.envelope, name))
+        };
+        let has_foreign = all.items().next().is_some_and(|it| is_foreign(&it));
+        let foreign = if has_foreign { Vec::from_iter(all.items()).partition_point(is_foreign) } else { 0 };
+        Rejected {
+            recipients: all.usage().items - foreign as u64,
+            oldest_unix_s: all.items().nth(foreign).and_then(|it| all.since_unix_s(it)),
+        }
     }
 
     fn add(&mut self, other: Rejected) {
@@ -107,7 +117,11 @@ impl Elsewhere {
         let domains =
             backlog.domains().map(|(name, it)| (name.into(), Waiting::of(queue, name, it))).collect();
         let cluster = queue.fleet().map(|it| it.roster.name_of(it.own).into()).unwrap_or_default();
-        let rejected = queue.rejected().domains().map(|(name, it)| (name.into(), Rejected::of(it))).collect();
+        let rejected = queue
+            .rejected()
+            .domains()
+            .map(|(name, it)| (name.into(), Rejected::of(queue, name, it)))
+            .collect();
         Elsewhere { recipients: backlog.recipients, domains, rejected, cluster, ..Elsewhere::default() }
     }
 
@@ -155,7 +169,7 @@ impl Elsewhere {
 
     /// Returns the rejected mail of `name` here and in `queue`. [`Elsewhere::waiting`] lacks it.
     pub fn rejected(&self, queue: &Queue, name: &str) -> Rejected {
-        let mut sum = queue.rejected().of(name).map(Rejected::of).unwrap_or_default();
+        let mut sum = queue.rejected().of(name).map(|it| Rejected::of(queue, name, it)).unwrap_or_default();
         sum.add(self.rejected.get(name).copied().unwrap_or_default());
         sum
     }

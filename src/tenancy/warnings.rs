@@ -189,8 +189,14 @@ pub fn of_lost_domain(view: &View<'_>, event: LifeEvent, owner: &QuarantineOwner
             messages(count)
         )
     });
+    let rejected = view.rejected(&owner.domain).recipients;
+    let rejected = (rejected > 0 && event == LifeEvent::DomainMoved).then(|| {
+        let mail = holdfast_core::text::counted(rejected, "message");
+        format!("Nobody can deliver {mail} that the former owner's server has rejected. Such mail is returned when it expires.")
+    });
     quarantine
         .into_iter()
+        .chain(rejected)
         .chain(uncounted(view))
         .chain(deletions(view, event, &format!("{}/{}", owner.customer, owner.domain)))
         .collect()

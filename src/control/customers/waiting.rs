@@ -87,6 +87,9 @@ impl Caller {
         let noted = self.change(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::RouteChange)?;
             access.require_owner()?;
+            if act == QuarantineAct::Return && !self.speaks_for_customer() {
+                return Err(ServiceError::Forbidden(super::quarantine::acts::ONLY_THE_CUSTOMER.into()));
+            }
             let invalid = || ServiceError::invalid("id", "Pass the `id` of a waiting message.");
             let only = query.id.as_deref().map(|id| MessageId::parse(id).ok_or_else(invalid)).transpose()?;
             let what = only.map_or("all rejected mail".into(), |id| format!("the rejected message {id}"));

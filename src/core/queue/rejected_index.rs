@@ -21,9 +21,9 @@ impl DomainRejections {
         Usage { items: self.items.len() as u64, bytes: self.bytes }
     }
 
-    /// Returns the Unix time from which the first has waited.
-    pub fn oldest_unix_s(&self) -> Option<u64> {
-        self.items.values().next().copied()
+    /// Returns the Unix time from which `item` has waited.
+    pub fn since_unix_s(&self, item: ItemId) -> Option<u64> {
+        self.items.get(&item).copied()
     }
 
     /// Lists them, oldest first.

@@ -66,7 +66,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.post(&at("/{item}/delete"), "Delete a message", delete).describe(ONCE);
     routes
         .post(&at("/{item}/return"), "Return a rejected message", send_back)
-        .describe("Its sender gets a notice with the server's reply.");
+        .describe("Its sender gets a notice with the server's reply. Staff and resellers can neither return nor delete it.");
     routes
         .post(&at("/{item}/ask"), "Ask for a message", ask)
         .describe("Mails the domain's quarantine managers, or else its administrators.");

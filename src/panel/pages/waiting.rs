@@ -90,7 +90,7 @@ async fn show(cx: Context) -> PageResult {
     let button = html! {
         (retry_button(&cx, &domain.status))
         (deliver_again_button(&cx, &domain.status))
-        @if domain.status.rejected > 0 && may_steer { (cx.form(&below(&cx, "/queue/return")).button("Return to senders…")) }
+        @if domain.status.rejected > 0 && may_steer && cx.caller()?.speaks_for_customer() { (cx.form(&below(&cx, "/queue/return")).button("Return to senders…")) }
     };
     let form = cx.form(&below(&cx, "/queue/pause")).with("hours", 4);
     let actions = html! {
@@ -219,7 +219,7 @@ async fn send_back(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
     let domain = cx.caller()?.domain_for(customer, name, Permission::RouteChange).await?.value;
     let consequences = html! {
-        p { "Each sender gets a notice with your server's reply, and we erase the mail. This cannot be undone." }
+        p { "Each sender gets a notice with your server's reply, unless it has asked for none, and we erase the mail. This cannot be undone." }
         (ui::hidden("confirmed", "on"))
     };
     let title = format!("Return {}?", counted(ui::number(domain.status.rejected), "rejected message"));

@@ -11,7 +11,7 @@ use super::contacts::Contacts;
 use super::notice::{Notice, REJECTED_TOPIC, Report};
 use super::outage::Outage;
 use super::pending;
-use crate::counts::DAY_S;
+use crate::counts::{DAY_S, HOUR_S};
 use crate::customer::Customer;
 use crate::domain::{Domain, Owner};
 use crate::domain_status::{DomainStatus, Faults};
@@ -60,7 +60,9 @@ pub fn follow(
     if names.is_empty() || !is_due(tx.get(&key(&customer.id))?, now) {
         return Ok(());
     }
-    let outages = tx.all(&Outage::prefix(&customer.id))?;
+    let mut outages = tx.all(&Outage::prefix(&customer.id))?;
+    // An outage that lacks only the evidence for its end sends no further notice.
+    outages.retain(|it| it.told_at.is_none_or(|at| now < at.plus(DAY_S + HOUR_S)));
     names.retain(|name| outages.iter().all(|it| !it.domains.contains(name)));
     let mut reports = Vec::new();
     for name in names {

@@ -160,12 +160,14 @@ fn p3_rejected_mail_is_listed_with_the_quarantine_and_leaves_only_by_a_decision(
     wait_for("the second rejection", PATIENCE, || {
         attempts() > before && api.get(&format!("{list}/{again}")).status == 200
     });
-    api.post(&format!("{list}/{returned}/return"), Value::Null).assert_ok();
-    let deletion = format!("{list}/{deleted}/delete");
-    api.post(&deletion, Value::Null).assert_status(403).assert_text("Only the customer");
-    let seen_by_staff = panel.superuser().browser.open(&format!("{list}/{deleted}"));
-    assert!(!seen_by_staff.assert_text("Return to sender").text().contains("Delete without"));
-    panel.key(&admin, &[]).post(&deletion, Value::Null).assert_ok();
+    let own = panel.key(&admin, &[]);
+    let seen_by_staff =
+        panel.superuser().browser.open(&format!("{list}/{deleted}")).assert_text("Deliver again");
+    assert!(["Return to sender", "Delete without"].iter().all(|it| !seen_by_staff.text().contains(it)));
+    for end in [format!("{list}/{returned}/return"), format!("{list}/{deleted}/delete")] {
+        api.post(&end, Value::Null).assert_status(403).assert_text("Only the customer");
+        own.post(&end, Value::Null).assert_ok();
+    }
     wait_for("the return", PATIENCE, || bounces(&sender).len() == 2);
     assert_has(&bounces(&sender)[1], &["Canary returned", "Mailbox is full", "Status: 5.2.2"]);
     wait_for("the erasure", PATIENCE, || !files_contain(panel.nodes.dir(), b"Canary"));
@@ -184,6 +186,21 @@ fn p3_rejected_mail_is_listed_with_the_quarantine_and_leaves_only_by_a_decision(
     wait_for("its fate", PATIENCE, || {
         ann.open(&format!("{list}/{again}")).text().contains("Your mail server has taken it")
     });
+}
+
+#[test]
+fn p5_the_next_owner_of_a_domain_learns_nothing_of_its_rejected_mail() {
+    let panel = Panel::start();
+    let (acme, _sender) = with_acme(&panel);
+    panel.server.set_refusal("RCPT TO:<ann", Some(FULL));
+    send(&panel, ANN, "Results");
+    wait_rejected(&panel, &acme, 1);
+    let next = panel.unproven_customer("Next", "acme.example", false);
+    let assignment = format!("{}/assignment", next.domain_path);
+    let moved = panel.api().post(&assignment, json!({ "take_over": true })).assert_ok();
+    assert_has(&moved.body, &["1 message that the former owner's server has rejected"]);
+    let status = panel.api().get(&next.domain_path).json()["status"].take();
+    assert!(status["rejected"] == 0 && !status.to_string().contains("Mailbox is full"), "{status}");
 }
 
 #[test]

@@ -216,11 +216,9 @@ impl Caller {
             && (!item.is_rejected() || self.speaks_for_customer())
     }
 
-    /// True if the caller may have rejected mail bounced.
+    /// True if the caller may have rejected mail bounced. Some senders take no notice, so that may erase it unseen.
     pub(super) fn may_return(&self, item: &Item) -> bool {
-        item.is_rejected()
-            && self.principal.mailbox.is_none()
-            && self.principal.has(Permission::QuarantineRecover)
+        item.is_rejected() && self.principal.mailbox.is_none() && self.may_delete(item)
     }
 
     /// True if the caller's limits include an item of their customer.

@@ -41,8 +41,9 @@ const DIVERTED: &str = "Our staff or your reseller have changed the destination 
                         who may read the message can release it.";
 const NO_RETURN: &str =
     "Only mail that your server has rejected can be returned, and only by an administrator.";
-const NO_DELETION: &str = "Only the customer can delete mail that its server has rejected. You can deliver it \
-                           again, or return it to its sender.";
+/// Why staff and resellers cannot end rejected mail.
+pub(in crate::customers) const ONLY_THE_CUSTOMER: &str =
+    "Only the customer can delete or return mail that its server has rejected. You can deliver it again.";
 /// Why mail for a domain that the customer has lost stays where it is.
 pub const FORMER_DOMAIN: &str =
     "Its domain is no longer yours, so it cannot be released. You can read or delete it.";
@@ -121,6 +122,12 @@ fn confirmation(act: QuarantineAct, item: &Item) -> &'static str {
         QuarantineAct::Recover => "The message is released.",
         QuarantineAct::Discard if item.is_rejected() => "The message is deleted. Its sender is not told.",
         QuarantineAct::Discard => "The message is deleted.",
+        QuarantineAct::Return
+            if item.row.envelope.sender.0.is_none()
+                || !item.row.envelope.dsn(item.id.recipient).wants_failure() =>
+        {
+            "The message is erased. Its sender has asked for no notice."
+        }
         QuarantineAct::Return => "The message is going back to its sender.",
     }
 }
@@ -247,11 +254,11 @@ impl Caller {
                     _ if is_recovery && place::is_lost(tx, item.quarantine_owner())? => {
                         (ItemState::Forbidden, false, FORMER_DOMAIN.into())
                     }
+                    _ if !is_recovery && !self.may_delete(&item) => {
+                        (ItemState::Forbidden, false, ONLY_THE_CUSTOMER.into())
+                    }
                     _ if choice.act == QuarantineAct::Return && !self.may_return(&item) => {
                         (ItemState::Forbidden, false, NO_RETURN.into())
-                    }
-                    _ if choice.act == QuarantineAct::Discard && !self.may_delete(&item) => {
-                        (ItemState::Forbidden, false, NO_DELETION.into())
                     }
                     RecoverRight::No if is_recovery && self.could_divert(tx, &item)? => {
                         (ItemState::Forbidden, false, DIVERTED.into())

@@ -228,22 +228,27 @@ fn review(cx: &Context, mut items: Vec<QuarantineItem>, act: QuarantineAct) -> P
     let caller = cx.caller()?;
     let chosen = items.len();
     let is_recovery = act == QuarantineAct::Recover;
+    let may_release =
+        |item: &QuarantineItem| item.recover == RecoverRight::Yes && !item.class.may_harm(&item.rules);
+    items.retain(|item| if is_recovery { may_release(item) } else { item.choices.delete });
     let rejected = items.iter().filter(|item| item.class == Class::Rejected).count();
-    items.retain(|item| {
-        !is_recovery || item.recover == RecoverRight::Yes && !item.class.may_harm(&item.rules)
-    });
     if items.is_empty() {
-        let fault = if chosen == 0 {
-            "Check at least one message that is still in the quarantine."
-        } else {
-            "These messages cannot be released from the list. Open each one."
+        let fault = match (chosen, is_recovery) {
+            (0, _) => "Check at least one message that is still in the quarantine.",
+            (_, true) => "These messages cannot be released from the list. Open each one.",
+            (_, false) => "Only the customer can delete mail that its server has rejected.",
         };
         return Err(Failure::invalid("ids", fault));
     }
     let verb = if is_recovery { "Release" } else { "Delete" };
+    let why_left_out = if is_recovery {
+        " that cannot be released from the list."
+    } else {
+        " that only the customer can delete."
+    };
     let count = counted(items.len(), "message");
     let fields = html! {
-        @if chosen > items.len() { (ui::callout(Tone::Warn, html! { "Left out: " (counted(chosen - items.len(), "message")) " that cannot be released from the list." })) }
+        @if chosen > items.len() { (ui::callout(Tone::Warn, html! { "Left out: " (counted(chosen - items.len(), "message")) (why_left_out) })) }
         @if rejected > 0 && !is_recovery {
             (ui::callout(Tone::Warn, html! { "This includes " (counted(rejected, "message")) " that your server has rejected, which may be good mail. Its senders are not told." }))
         }

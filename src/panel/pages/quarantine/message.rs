@@ -120,7 +120,7 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
         }
         @if item.of_former_domain { p { (FORMER_DOMAIN) } }
         @else if item.recover == RecoverRight::No { p { "Only an administrator can release it." } }
-        @if choices.delete || choices.send_back {
+        @if choices.delete || is_rejected && item.recover == RecoverRight::Yes {
             (form.post(html! {
                 @if choices.report {
                     (form.checkbox("report", "Report it: as not spam if I release it, as spam if I delete it")
@@ -160,9 +160,11 @@ pub(super) fn posted_choice(cx: &Context) -> Result<Option<Choice>, Failure> {
 /// Returns the page of a message about which somebody has decided. A released one has a `fate`.
 pub(super) fn outcome(cx: &Context, decision: &Decision, fate: Option<Fate>, next_step: Markup) -> Screen {
     let (title, sequel, reply) = match (decision.act, &fate) {
-        (QuarantineAct::Return, _) => {
-            ("Returned", "Its sender gets a notice with your server's reply.", None)
-        }
+        (QuarantineAct::Return, _) => (
+            "Returned",
+            "Its sender gets a notice with your server's reply, unless it has asked for none.",
+            None,
+        ),
         (QuarantineAct::Discard, _) => {
             ("Deleted", "It cannot be brought back. If you need it, ask the sender to send it again.", None)
         }
