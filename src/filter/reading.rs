@@ -156,16 +156,41 @@ pub(super) fn shown_author(start: &[u8]) -> String {
     one_line(parsed.as_ref().and_then(|it| it.subject()).unwrap_or_default(), SHOWN_BYTES_MAX)
 }
 
-/// Lists the domains of the author and of all recipients in the header, each with its parents.
-pub fn named_domains(start: &[u8]) -> BTreeSet<String> {
-    let header = Header::parse(split(start).0);
-    let names = ["From", "To", "Cc", "Bcc", "Resent-From", "Resent-To", "Resent-Cc"];
+/// Lists the domains of all addresses in the header and in `sender`, each with its parents; `None` if there are too many.
+///
+/// Forwarders and lists write an address in many fields, and with `=` in place of its `@`.
+pub fn named_domains(start: &[u8], sender: &str) -> Option<BTreeSet<String>> {
+    const DOMAINS_MAX: usize = 2000;
+    let raw = split(start).0;
+    let header = Header::parse(raw);
+    let parsed =
+        ["From", "To", "Cc"].into_iter().flat_map(|name| header.values(name)).flat_map(author::addresses);
+    let text = format!("{} {sender} {}", String::from_utf8_lossy(raw), Vec::from_iter(parsed).join(" "));
     let mut all = BTreeSet::new();
-    for address in names.into_iter().flat_map(|name| header.values(name)).flat_map(author::addresses) {
-        let domain = address.rsplit('@').next();
-        all.extend(std::iter::successors(domain, |it| Some(it.split_once('.')?.1)).map(String::from));
+    for rest in text.to_lowercase().split(['@', '=']).skip(1) {
+        let domain = rest.split(|c: char| !c.is_alphanumeric() && !".-".contains(c)).next();
+        let domain = domain.map(|it| it.trim_end_matches('.')).filter(|it| it.len() < 256);
+        let with_parents = std::iter::successors(domain, |it| Some(it.split_once('.')?.1));
+        all.extend(with_parents.filter(|it| it.contains('.')).map(String::from));
+        if all.len() > DOMAINS_MAX {
+            return None;
+        }
     }
-    all
+    Some(all)
+}
+
+#[test]
+fn a_domain_is_found_wherever_a_forwarder_writes_it() {
+    for (field, sender) in [
+        ("Cc: Pat <pat@lab.Clinic.example.>", ""),
+        ("Delivered-To: pat@clinic.example", ""),
+        ("Received: by a\r\n for <pat@clinic.example>; today", ""),
+        ("To: a@b.example", "SRS0=ab=cd=clinic.example=pat@fwd.example"),
+        ("To: a@b.example", "bounce-pat=clinic.example@list.example"),
+    ] {
+        let named = named_domains(format!("{field}\r\n\r\npat@body.example").as_bytes(), sender).unwrap();
+        assert!(named.contains("clinic.example") && !named.contains("body.example"), "{field} {sender}");
+    }
 }
 
 /// True if a file begins with a mail header, also after the `From ` line of an mbox.

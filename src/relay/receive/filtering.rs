@@ -317,8 +317,9 @@ impl<'a> Filtering<'a> {
         let is_owned = |domain: String| {
             self.context.intake.queue().records().get(Owner::key(&domain).as_str()).is_some()
         };
-        let sender = self.transaction.sender.0.as_ref().map(|it| it.domain().to_lowercase());
-        self.transaction.is_split || reading::named_domains(&start).into_iter().chain(sender).any(is_owned)
+        let sender = self.transaction.sender.0.as_ref().map(ToString::to_string).unwrap_or_default();
+        self.transaction.is_partial
+            || reading::named_domains(&start, &sender).is_none_or(|all| all.into_iter().any(is_owned))
     }
 
     /// Copies a message that only traps get. A bounce may quote wanted mail, so it is left out.

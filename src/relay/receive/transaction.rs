@@ -36,8 +36,8 @@ pub struct Transaction {
     pub user: Option<String>,
     /// The original client's address, from XFORWARD.
     pub forwarded_for: Option<IpAddr>,
-    /// True if the message may also be for another domain, whose recipients the session had to put off.
-    pub is_split: bool,
+    /// True if the message may have further recipients, which the session has refused or put off.
+    pub is_partial: bool,
 }
 
 impl Transaction {

@@ -150,8 +150,8 @@ pub struct Session {
     deferral: Option<Reply>,
     /// Chunks of a refused message that may still arrive without counting as errors.
     chunks_in_flight: u64,
-    /// True once a recipient was put off because its domain cannot share a transaction.
-    has_split: bool,
+    /// True once a recipient was refused or put off.
+    has_left_out: bool,
 }
 
 impl Session {
@@ -169,7 +169,7 @@ impl Session {
             rejected_recipients: 0,
             deferral: None,
             chunks_in_flight: 0,
-            has_split: false,
+            has_left_out: false,
         };
         let greeting = session.greeting();
         (session, greeting)
@@ -399,6 +399,7 @@ impl Session {
                 // A list's server may name a thousand more than there is room for.
                 let weight = if reply.0.code() == 452 { 1 } else { 10 };
                 self.rejected_recipients += weight * usize::from(self.recipients() == before);
+                self.has_left_out |= reply.0.code() >= 400;
                 self.errors += u32::from(self.rejected_recipients > 10 * RECIPIENTS_MAX);
                 reply
             }
@@ -489,7 +490,7 @@ impl Session {
             parameters: with,
             user,
             forwarded_for,
-            is_split: self.has_split,
+            is_partial: self.has_left_out,
         }
     }
 
@@ -701,7 +702,6 @@ impl Session {
         let other = recipients.first().map(|first| first.mailbox.domain());
         let other = other.filter(|other| !may_relay && !other.eq_ignore_ascii_case(mailbox.domain()));
         if other.is_some_and(|other| !policy.may_share_transaction([other, mailbox.domain()])) {
-            self.has_split = true;
             // Cause: The domains' rules differ. Remedy: None. The client sends it separately.
             return simple(452, "4.5.3", "Error: multiple destination domains, send this recipient again");
         }
