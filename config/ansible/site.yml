@@ -58,6 +58,12 @@
         tasks_from: verify
       when: holdfast_verify | bool and not holdfast_restore | bool and not ansible_check_mode
 
+    - name: Let an upgrade's new features begin
+      ansible.builtin.include_role:
+        name: holdfast
+        tasks_from: finish_upgrade
+      when: holdfast_finish_upgrade | bool and not holdfast_restore | bool and not ansible_check_mode
+
     - name: Note that the node is done
       ansible.builtin.set_fact:
         holdfast_is_done: true

@@ -1,6 +1,7 @@
 """Debian machines that boot under systemd, and the world around them: DNS, an ACME authority and a mail server."""
 
 import contextlib
+import http.server
 import json
 import os
 import shutil
@@ -8,12 +9,14 @@ import socketserver
 import ssl
 import subprocess
 import threading
+import time
 from pathlib import Path
 
 from machines import run, wait
 
 # The service refuses to deliver to addresses that are reserved for documentation. This network has no way out.
 NAME_SERVER, MAIL_SERVER, SENDER = "44.3.4.53", "44.3.4.25", "44.3.4.7"
+HEARTBEAT = f"http://{MAIL_SERVER}:8080/ping"
 ACME = "https://acme.example.org:14000/dir"
 CGROUP = Path(f"/sys/fs/cgroup/holdfast-lab-{os.urandom(4).hex()}")
 ZONE = f"""$TTL 1
@@ -157,8 +160,16 @@ class Session(socketserver.BaseRequestHandler):
             stream.sendall(b"221 bye\r\n" if verb == b"QUIT" else reply + b"\r\n")
 
 
+class Watcher(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.server.heard_at = time.monotonic()
+        self.send_response_only(200)
+        self.end_headers()
+
+
 class World:
-    """Knot, which answers for every name; pebble; and one mail server for all other domains."""
+    """Knot, which answers for every name; pebble; a watcher of heartbeats; and one mail server for all other domains."""
 
     def __init__(self, work):
         self.work, self.records, self.pebble = work, {}, None
@@ -180,6 +191,9 @@ class World:
         self.server.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.server.tls.load_cert_chain(work / "server.crt", work / "server.key")
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
+        self.watcher = http.server.ThreadingHTTPServer((MAIL_SERVER, 8080), Watcher)
+        self.watcher.heard_at = 0
+        threading.Thread(target=self.watcher.serve_forever, daemon=True).start()
         self.start_pebble(90 * 86400)
 
     def start(self, program, *arguments, **environment):
@@ -221,6 +235,10 @@ class World:
     def trust(self):
         """Returns the TLS settings of a client that knows only the ACME authority."""
         return ssl.create_default_context(cafile=self.work / "public.crt")
+
+    def silence(self):
+        """Returns the seconds since the last heartbeat."""
+        return time.monotonic() - self.watcher.heard_at
 
     def mails(self, recipient):
         return [text for to, text in self.server.arrived if to == recipient]

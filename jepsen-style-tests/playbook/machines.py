@@ -74,9 +74,10 @@ def packages(program, work):
         return work / name, run(inner, "--version").strip().removeprefix("holdfast ")
 
     new = pack("new.deb")
-    release, commit = new[1].split(" ")
-    older = f"{release} ({'0' * (len(commit) - 2)})"
-    inner.write_bytes(inner.read_bytes().replace(new[1].encode(), older.encode()))
+    commit = new[1].split(" ")[1].strip("()")
+    other = "0" * len(commit)
+    older = new[1].replace(commit, other)
+    inner.write_bytes(inner.read_bytes().replace(commit.encode(), other.encode()))
     control.write_text(re.sub(r"(?m)^Version: .*", r"\g<0>~old", control.read_text()))
     old = pack("old.deb")
     assert old[1] == older != new[1], old

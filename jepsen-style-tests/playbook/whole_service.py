@@ -14,11 +14,15 @@ from pathlib import Path
 
 import dkim
 from customer import ANN, Load, Panel, add_customer, hand_over, letter
-from lab import ACME, MAIL_SERVER, SENDER, Machine, World, prepare_network, remove_cgroups
+from lab import ACME, HEARTBEAT, MAIL_SERVER, SENDER, Machine, World, prepare_network, remove_cgroups
 from machines import PROJECT, packages, run, wait
 
 PAGE = (PROJECT / "docs/setup.md").read_text()
 CONFIG = "--config ~/fleet/la/node-1.toml"
+COPIES = """[all.vars]
+holdfast_backup_remote = "far:/var/lib/holdfast-backup/far"
+holdfast_backup_rclone_conf = "~/rclone.conf"
+"""
 BEGAN = time.monotonic()
 
 
@@ -84,14 +88,18 @@ class Service:
 def set_up(service):
     step("the page's commands")
     service.offer(service.old)
-    # The one departure from the page: Let's Encrypt is out of reach.
-    print(service.own.run(f"{service.init} --acme {ACME} --acme-ca ~/ca.crt"))
+    # The departures from the page: Let's Encrypt and its watcher are out of reach.
+    init = re.sub(r"--heartbeat \S+", f"--heartbeat {HEARTBEAT}", service.init)
+    print(service.own.run(f"{init} --acme {ACME} --acme-ca ~/ca.crt"))
+    service.own.write("/root/rclone.conf", "[far]\ntype = local\n")
+    service.own.write("/root/fleet/la/inventory/copies.toml", COPIES)
     service.world.publish("service", service.own.run(service.zone))
     service.play()
     subjects = [re.search(rb"Subject: (.*)", mail)[1] for mail in service.world.mails("ops@example.org")]
     assert sum(b"Test message through" in it for it in subjects) == 3, subjects
     wait(lambda: any(b"HoldfastTest" in mail for mail in service.world.mails("ops@example.org")), "the test alert")
-    assert service.stores[0].run("ls /var/lib/holdfast-backup").strip().endswith(".backup")
+    assert service.stores[0].run("ls /var/lib/holdfast-backup/far").strip().endswith(".backup")
+    assert service.world.silence() < 90
     print(service.nodes[0].run("holdfast doctor"))
     closed = service.own.attempt(f"timeout 2 bash -c '</dev/tcp/{service.nodes[0].address}/2510'")
     assert closed[0] == 124, closed
@@ -210,10 +218,13 @@ def live(service):
     service.own.write(
         "/root/fleet/la/inventory/own.toml", '[holdfast.vars.holdfast_files]\n"filter/site.conf" = "~/site.conf"\n'
     )
-    service.play()
+    service.play("-e holdfast_finish_upgrade=false")
     for machine in service.nodes + service.stores:
         assert service.new[1] in machine.run("holdfast --version")
-    assert "all nodes run this version" in service.own.run(f"holdfast upgrade plan {CONFIG}")
+    plan = service.own.run(f"holdfast upgrade plan {CONFIG}")
+    assert "all nodes run this version" in plan and "the level is held" in plan, plan
+    service.play()
+    assert "the level is held" not in service.own.run(f"holdfast upgrade plan {CONFIG}")
     load.stop()
 
     def arrived():
@@ -225,6 +236,43 @@ def live(service):
     assert not [mail for mail in world.mails(ANN) if b"UNCHECKED" in mail], "mail has passed unscanned"
     twice = len(arrived()) - len(set(arrived()))
     step(f"{len(load.clean)} delivered, {twice} twice, {load.viruses} viruses kept back, {load.deferred} deferred")
+
+
+def check_paging(service):
+    world, store = service.world, service.stores[0]
+
+    def pages():
+        return sum(b"FIRING" in mail and b"HoldfastNotAccepting" in mail for mail in world.mails("ops@example.org"))
+
+    step("an outage pages again and again")
+    before = pages()
+    for node in service.nodes:
+        node.run("systemctl stop holdfast")
+    wait(lambda: pages() > before, "a page", 180)
+    wait(lambda: pages() > before + 1, "its repetition", 420)
+    assert world.silence() < 90
+    for node in service.nodes:
+        node.run("systemctl start --no-block holdfast")
+
+    step("the heartbeat stops while Prometheus can store nothing")
+    data = "/var/lib/prometheus"
+    store.run(f"systemctl stop prometheus; mount -t tmpfs -o size=32m,uid=$(id -u prometheus) x {data}")
+    store.run("systemctl start prometheus")
+    wait(lambda: store.attempt(f"test -s {data}/metrics2/wal/00000000")[0] == 0, "samples")
+    store.attempt(f"cat /dev/zero >{data}/filler")
+    wait(lambda: world.silence() > 100, "silence", 480)
+    store.run(f"systemctl stop prometheus; umount {data}; systemctl start prometheus")
+    wait(lambda: world.silence() < 10, "a heartbeat", 180)
+    service.wait_sound()
+
+
+def purge(service):
+    step("a purge removes the firewall, and unmasks the scanners")
+    node = service.nodes[0]
+    assert "holdfast" in node.run("nft list tables")
+    node.run("apt-get purge -y holdfast")
+    assert "holdfast" not in node.run("nft list tables")
+    assert "masked" not in node.attempt("systemctl is-enabled rspamd clamav-daemon clamav-daemon.socket")[1]
 
 
 def add_datacenter(service):
@@ -267,8 +315,10 @@ def main():
         check_faults(service)
         check_surroundings(service)
         live(service)
+        check_paging(service)
         if options.second_datacenter:
             add_datacenter(service)
+        purge(service)
         status = 0
     except Exception:
         traceback.print_exc()

@@ -37,6 +37,9 @@ pub(super) enum BackupCommand {
         /// Without a quorum, take what the answering node has, which may lack the last changes
         #[arg(long)]
         allow_stale: bool,
+        /// Also copy the file to this rclone remote, such as s3:bucket/la, and compare the copy. It needs --key-file
+        #[arg(long, value_name = "REMOTE", env = "HOLDFAST_BACKUP_COPY_TO", requires = "key_file")]
+        copy_to: Option<String>,
         #[command(flatten)]
         source: BackupFile,
     },
@@ -139,16 +142,24 @@ impl BackupFile {
 
 pub(super) fn run(command: &BackupCommand) -> anyhow::Result<()> {
     match command {
-        BackupCommand::Backup { allow_stale, source } => back_up(source, *allow_stale),
+        BackupCommand::Backup { allow_stale, copy_to, source } => {
+            back_up(source, *allow_stale, copy_to.as_deref())
+        }
         BackupCommand::Restore(options) if options.finish => finish_restore(&options.source.access),
         BackupCommand::Restore(options) => run_restore(options),
     }
 }
 
-fn back_up(source: &BackupFile, allows_stale: bool) -> anyhow::Result<()> {
+fn back_up(source: &BackupFile, allows_stale: bool, copy_to: Option<&str>) -> anyhow::Result<()> {
     let keys = source.keys()?;
     let client = client(&source.access)?;
     let contents = block_on(Box::pin(take::take(&client, source.path(), &keys, allows_stale)))?;
+    // The cluster hears only of a backup that was copied too, so its alert covers the copies.
+    if let Some(remote) = copy_to {
+        let name = source.path().display();
+        take::copy(source.path(), remote)
+            .with_context(|| format!("{name} is whole, but was not copied to {remote}"))?;
+    }
     if !contents.header.origin.is_stale
         && let Err(error) = block_on(Box::pin(take::confirm(&client, &contents)))
     {
@@ -161,7 +172,8 @@ fn back_up(source: &BackupFile, allows_stale: bool) -> anyhow::Result<()> {
     source.describe(&contents);
     let name = source.path().display();
     let bytes = thousands(contents.bytes);
-    source.conclude(&contents, "written", &format!("wrote {name}: {bytes} bytes, {protection}"));
+    let copy = copy_to.map(|remote| format!("; copied to {remote}")).unwrap_or_default();
+    source.conclude(&contents, "written", &format!("wrote {name}: {bytes} bytes, {protection}{copy}"));
     Ok(())
 }
 
@@ -261,6 +273,20 @@ fn compare(options: &RestoreOptions, contents: &Contents, target: &RestoreTarget
         "{name} is refused, and nothing was changed: it is the backup of another cluster, {theirs}, not of \
          {expected}; if you mean it, add --from-cluster {theirs}"
     );
+    let lacking = target
+        .wrapping_keys
+        .as_ref()
+        .and_then(|own| contents.wrapping_keys.iter().find(|id| !own.contains(id)));
+    if let Some(id) = lacking {
+        let lack = format!(
+            "the backup's DKIM keys need the wrapping key {}, which the nodes lack. Add it to [authentication] \
+             key_file on all nodes, and reload. If it is lost, each domain needs a new DKIM key",
+            KeyId(*id)
+        );
+        // The key can be added later, and incoming mail must not wait for it.
+        ensure!(!options.dry_run, lack);
+        eprintln!("holdfast: WARNING: {lack}");
+    }
     let retired = restore::retired_authority(&target.authorities, &origin.authorities);
     if let Some(id) = retired.filter(|_| origin.cluster == target.cluster) {
         eprintln!(

@@ -178,7 +178,7 @@ enum Command {
     /// Join datacenters into a fleet, and take over when one is lost
     #[command(subcommand)]
     Fleet(fleet::FleetCommand),
-    /// Plan a rolling upgrade
+    /// Plan a rolling upgrade, keep the way back open, and finish it
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
     /// Manage the DKIM keys that sign your applications' mail, and Holdfast's own

@@ -1,4 +1,4 @@
-//! `holdfast upgrade plan`: the next step of a rolling upgrade to this program's version.
+//! `holdfast upgrade`: the next step of a rolling upgrade to this program's version, and its end.
 
 use std::cmp::Reverse;
 use std::process::ExitCode;
@@ -7,9 +7,11 @@ use anyhow::Context;
 use clap::Subcommand;
 use holdfast_control::admin::answers::status::{Node, Status};
 use holdfast_control::admin::calls::Call;
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::client::{Target, reason_of};
 use holdfast_control::admin::fleet::ShowFleet;
 use holdfast_control::admin::node::ShowStatus;
+use holdfast_control::admin::reason::Reason;
+use holdfast_control::admin::upgrade::HoldLevel;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
 use holdfast_core::queue::feature_level::NEWEST;
 use holdfast_core::text::Table;
@@ -24,6 +26,17 @@ pub(super) enum UpgradeCommand {
     /// Say which node to upgrade next to this program's version, and until when you can go back.
     /// Exit with 1 if no node may be stopped now
     Plan {
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Keep the feature level as it is, so that you can still go back once all nodes are upgraded.
+    /// This applies to a whole fleet
+    Hold {
+        #[command(flatten)]
+        access: Access,
+    },
+    /// End the hold. The feature level rises within seconds once all nodes are upgraded, which ends the way back
+    Finish {
         #[command(flatten)]
         access: Access,
     },
@@ -57,7 +70,7 @@ impl Plan {
         Plan {
             wait_for: too_old.or_else(|| status.why_no_stop(ready_to_stop)),
             remaining,
-            raises_level: level > cluster_level,
+            raises_level: level > cluster_level && !status.level_held,
             other_clusters: Vec::new(),
         }
     }
@@ -108,10 +121,38 @@ fn add_missing_versions(access: &Access, status: &mut Status) -> anyhow::Result<
     Ok(())
 }
 
-/// Runs `upgrade plan`.
-pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Result<ExitCode> {
+pub(super) fn run(command: UpgradeCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        UpgradeCommand::Plan { access } => plan(&access),
+        UpgradeCommand::Hold { access } => hold(&access, true).map(|()| ExitCode::SUCCESS),
+        UpgradeCommand::Finish { access } => hold(&access, false).map(|()| ExitCode::SUCCESS),
+    }
+}
+
+fn hold(access: &Access, holds: bool) -> anyhow::Result<()> {
+    let changed = match access.call(HoldLevel { holds }) {
+        Err(why) if matches!(reason_of(&why), Reason::UnknownVariant { .. }) => anyhow::bail!(
+            "the leader's version has no hold, so nothing was changed. Upgrade all nodes but the last, drain that \
+             one, and run this command again before you restart it"
+        ),
+        answer => answer?.typed,
+    };
+    if access.json {
+        println!("{}", json!({ "level_held": holds, "changed": changed }));
+    } else if holds {
+        let level = access.call(ShowStatus {})?.feature_level;
+        println!("the feature level stays at {level} until you run `holdfast upgrade finish`");
+    } else if changed {
+        println!("the hold has ended: the feature level rises as soon as all nodes run the new version");
+    } else {
+        println!("the feature level was not held; nothing was changed");
+    }
+    Ok(())
+}
+
+fn plan(access: &Access) -> anyhow::Result<ExitCode> {
     let mut status = access.call(ShowStatus {})?.typed;
-    add_missing_versions(&access, &mut status)?;
+    add_missing_versions(access, &mut status)?;
     let fleet = match access.call(ShowFleet {}) {
         Ok(fleet) => Some(fleet),
         // A cluster that is in no fleet, or too old for one, refuses this.
@@ -132,6 +173,7 @@ pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Re
         let item = json!({
             "version": version, "next": next, "remaining": remaining, "wait_for": wait_for,
             "raises_level": raises_level, "remaining_clusters": other_clusters,
+            "level_held": status.level_held,
         });
         println!("{item}");
     } else {
@@ -168,9 +210,14 @@ fn print(status: &Status, plan: &Plan) {
         println!("\nstill to upgrade, {order}: {names}; new features wait for all");
     }
     match (plan.remaining.last(), plan.raises_level) {
+        _ if status.level_held => println!(
+            "\nthe level is held: you can go back to a version that knows level {level},\n\
+             until you run `holdfast upgrade finish`"
+        ),
         (Some(last), true) => println!(
             "\nyou can go back until node {last}, the last, starts this version;\n\
-             the level then rises to {NEWEST}, which older versions cannot read"
+             the level then rises to {NEWEST}, which older versions cannot read.\n\
+             To decide later, run `holdfast upgrade hold`"
         ),
         (None, true) => println!("\nthe level is about to rise to {NEWEST}: there is no way back"),
         (_, false) => {
@@ -246,6 +293,7 @@ mod tests {
         assert_eq!(plan(|it| it.nodes[1].last_index = Some(9)).1, "node 2: still catching up");
         assert!(plan(|it| it.feature_level = 12).1.contains("cannot read feature level 12"));
         assert!(!plan(|it| it.feature_level = 11).2);
+        assert!(!plan(|it| it.level_held = true).2);
         let drained =
             plan(|it| (it.nodes[2].drained, it.nodes[2].why_not) = (Some(true), Some("drained".into())));
         assert_eq!(drained, (vec![3, 2, 1], String::new(), true));

@@ -1,6 +1,7 @@
 //! Raises the cluster's feature level, and the tags that it allows, once every member knows them.
 //!
-//! In a fleet that means every member of every cluster, because rows and settings travel.
+//! In a fleet that means every member of every cluster, because rows and settings travel. While
+//! an operator holds the level, nothing is raised.
 //!
 //! A new cluster moves to the highest level that all its members support before it serves its first
 //! client. Each node reports the tags that it knows, as `tags` in `status --json`. A version that
@@ -86,13 +87,16 @@ pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, fleet: Fleet
 /// Returns what all nodes of another cluster know, by the notes of its last report. A silent one knows nothing.
 fn knowledge_of(heard: Option<(Instant, &BTreeMap<String, Vec<u8>>)>) -> NodeStatus {
     let recent = heard.filter(|(at, _)| clock::now() < *at + 2 * POLL_INTERVAL);
-    let ClusterFacts { level, tags, .. } =
+    let ClusterFacts { level, tags, level_held, .. } =
         recent.and_then(|(_, notes)| ClusterFacts::in_notes(notes)).unwrap_or_default();
-    NodeStatus { level, tags, ..NodeStatus::default() }
+    NodeStatus { level, tags, level_held, ..NodeStatus::default() }
 }
 
 /// Returns the command that allows what this node and all `members` know, if that is more than now.
 fn raise(level: u8, tags: &Tags, members: Vec<NodeStatus>) -> Option<Command> {
+    if members.iter().any(|member| member.level_held) {
+        return None;
+    }
     let known = members.iter().map(|member| member.level).min()?.min(NEWEST);
     if known < TAGS {
         return (known > level).then_some(Command::Level { level: known });
@@ -114,6 +118,7 @@ fn only_what_all_members_know_is_allowed() {
     assert_eq!(raise(12, &none, beside(member(NEWEST, &fewer))), allow(&fewer));
     assert_eq!(raise(NEWEST, &fewer, beside(member(NEWEST, &fewer))), None);
     assert_eq!(raise(NEWEST, &fewer, beside(member(NEWEST + 1, &all))), allow(&all));
+    assert_eq!(raise(12, &none, beside(NodeStatus { level_held: true, ..member(NEWEST, &all) })), None);
 }
 
 #[test]

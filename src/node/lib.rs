@@ -278,6 +278,7 @@ impl JoinedNode<'_> {
             acme: acme.clone(),
             cluster: cluster.clone(),
             delivery: mail.delivery.clone(),
+            queue: mail.queue.clone(),
             listeners: mail.listeners.clone(),
         };
         let start_check: StartCheckFn = Arc::new(move || start_check.run().map_err(|why| format!("{why:#}")));
@@ -294,7 +295,7 @@ impl JoinedNode<'_> {
         let admin =
             admin_server::run(admin_listener, admin_tls.clone(), operations.clone(), panel.service.clone());
         tokio::spawn(background.guard("admin_listener", Box::pin(admin)));
-        acme.start(config.node.data_dir.join("pki/acme.json"));
+        acme.start();
         watchdog::start(cluster.clone(), mail.delivery.clone(), background)?;
         drop(readiness.set(mail.readiness.clone()));
         tracing::info!(node = config.node.id, "serving");

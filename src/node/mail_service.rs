@@ -49,7 +49,7 @@ const AWAIT_RESTORE_FILE: &str = "await-restore";
 pub struct MailService {
     background: Background,
     cluster: Cluster,
-    queue: Arc<Mutex<Queue>>,
+    pub(super) queue: Arc<Mutex<Queue>>,
     pub(super) readiness: Readiness,
     pub(super) delivery: Arc<DeliveryEngine>,
     pub(super) listeners: ListenerFactory,
@@ -219,6 +219,7 @@ impl MailService {
             stores: Default::default(),
             tunnels: Default::default(),
             uptime: Default::default(),
+            sole_wrapping_key: Default::default(),
             looks: Default::default(),
         }))
     }

@@ -27,6 +27,7 @@ use holdfast_control::operations::Operations;
 use holdfast_control::operations::error::OperationError;
 use holdfast_control::operations::node_file_facts::{NodeFileFacts, Reread};
 use holdfast_control::operations::pki::{NodePki, PkiJob, PkiRequest};
+use holdfast_control::operations::wrapping_keys;
 use holdfast_events::maillog::MailLog;
 use holdfast_events::trace::signature::Signer;
 use holdfast_relay::receive::context::ListenerContext;
@@ -149,8 +150,8 @@ pub(super) fn stamps(config: &Config) -> FileStamps {
     };
     let installed = Port::ALL.map(|port| config.installed_files(port));
     let installed = installed.into_iter().flat_map(|files| [files.ca, files.identity, files.successors]);
-    let ordered = config.acme_certificate_file();
-    config.watched_files().into_iter().chain(installed).chain([ordered]).map(stamp).collect()
+    let ordered = config.acme_certificate_files();
+    config.watched_files().into_iter().chain(installed).chain(ordered).map(stamp).collect()
 }
 
 impl Reload {
@@ -335,6 +336,8 @@ impl Reload {
         let keys = tls::smtp_keys(new)?;
         let old = self.operations.delivery.config();
         let setup = delivery_config(new, old.resolver.policies(), old.dialer.reports.clone())?;
+        wrapping_keys::check_change(&old.signing, &setup.signing, &self.operations.queue)
+            .map_err(anyhow::Error::msg)?;
         let mut facts = facts(&self.file, &self.config, new, certificates)?;
         self.log
             .reopen(&new.log.name, new.log.format, &new.log_output())

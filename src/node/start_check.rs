@@ -1,19 +1,21 @@
 //! Finds out whether a running node would start again with its files as they are now.
 //!
 //! It reads the configuration file and every file named there, tries the listen addresses, and
-//! checks that the ids, the data directory and the at-rest keys still match the log. A drain and a
+//! checks that the ids, the data directory and the keys still match the log. A drain and a
 //! drill depend on it. The running version does the check, so it refuses a newer one's settings.
 #![expect(clippy::disallowed_methods, reason = "it tries the addresses of a changed node file")]
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use anyhow::{Context, bail, ensure};
 use holdfast_base::config::{Config, secret_file};
 use holdfast_base::reloadable::Reloadable;
 use holdfast_cluster::Cluster;
 use holdfast_control::operations::node_file_facts::NodeFileFacts;
+use holdfast_control::operations::wrapping_keys;
+use holdfast_core::queue::Queue;
 use holdfast_events::maillog::MailLog;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_storage::Keyring;
@@ -34,6 +36,7 @@ pub(super) struct StartCheck {
     pub(super) acme: Arc<Acme>,
     pub(super) cluster: Cluster,
     pub(super) delivery: Arc<DeliveryEngine>,
+    pub(super) queue: Arc<Mutex<Queue>>,
     pub(super) listeners: ListenerFactory,
 }
 
@@ -49,7 +52,9 @@ impl StartCheck {
         preflight::read_files(config)?;
         self.check_keys(config)?;
         self.listeners.contexts(config)?;
-        delivery_config(config, self.delivery.config().resolver.policies(), Arc::default())?;
+        let old = self.delivery.config();
+        let new = delivery_config(config, old.resolver.policies(), Arc::default())?;
+        wrapping_keys::check_change(&old.signing, &new.signing, &self.queue).map_err(anyhow::Error::msg)?;
         MailLog::open(&config.node.name, &config.log.name, config.log.format, &config.log_output())
             .with_context(|| format!("[log] output = {}", config.log.output))?;
         if let Some((one, other)) = config.clashing_addresses() {

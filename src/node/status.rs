@@ -89,6 +89,7 @@ pub(super) fn publish_status(
         let certificates = facts.certificates.clone();
         let config_hash = facts.config_hash(&cluster.members());
         let level = holdfast_core::queue::feature_level::NEWEST;
+        let level_held = holdfast_control::operations::upgrade_hold::is_held(&intake.queue());
         let counters = delivery.counters();
         let activity = NodeActivity {
             sessions: sessions.sessions(),
@@ -127,6 +128,7 @@ pub(super) fn publish_status(
             at_rest,
             level,
             tags: holdfast_core::queue::known_tags::all(),
+            level_held,
             held,
             drained,
             certificates,

@@ -58,6 +58,11 @@ impl Signing {
         self.keyring.active_key().is_some()
     }
 
+    /// Lists the ids of the wrapping keys, the active one first.
+    pub fn wrapping_keys(&self) -> Vec<KeyId> {
+        self.keyring.ids()
+    }
+
     /// True if our own mail is to be signed.
     pub fn signs_own_mail(&self) -> bool {
         self.has_keyring() && !self.domain.is_empty()
@@ -84,17 +89,38 @@ impl Signing {
     /// If the cryptographic library fails.
     pub fn wrap(&self, owner: &Key<DkimKeys>, selector: String, key: &SigningKey) -> Result<DkimKey, String> {
         let secret = key.to_pkcs8().map_err(|why| why.to_string())?;
-        let (id, encrypted) =
-            self.keyring.wrap(&name_of(owner, &selector), &secret).ok_or("no wrapping key")?;
         Ok(DkimKey {
+            private_key: Some(self.wrap_secret(owner, &selector, &secret)?),
             selector,
             public_key: key.public_key(),
-            private_key: Some(WrappedKey { key_id: id.0, encrypted: BASE64.encode(&encrypted) }),
             state: KeyState::Pending,
             since: Timestamp::from(clock::wall()),
             found_since: None,
             missing_since: None,
         })
+    }
+
+    fn wrap_secret(
+        &self,
+        owner: &Key<DkimKeys>,
+        selector: &str,
+        secret: &[u8],
+    ) -> Result<WrappedKey, String> {
+        let (id, encrypted) =
+            self.keyring.wrap(&name_of(owner, selector), secret).ok_or("no wrapping key")?;
+        Ok(WrappedKey { key_id: id.0, encrypted: BASE64.encode(&encrypted) })
+    }
+
+    /// Encrypts `key` anew with the active wrapping key, if a later one in the key file has wrapped it.
+    ///
+    /// # Errors
+    /// If its private half is damaged.
+    pub fn rewrap(&self, owner: &Key<DkimKeys>, key: &mut DkimKey) -> Result<(), String> {
+        let id = key.private_key.as_ref().map(|it| KeyId(it.key_id));
+        if id != self.keyring.active_key() && id.is_some_and(|id| self.keyring.has_key(id)) {
+            key.private_key = Some(self.wrap_secret(owner, &key.selector, &self.unwrap_key(owner, key)?)?);
+        }
+        Ok(())
     }
 
     /// Returns the active key. `queue` is locked only to read it.
@@ -155,11 +181,7 @@ impl Signing {
         let wrapped = key.private_key.as_ref().ok_or(NO_PRIVATE_HALF)?;
         let id = KeyId(wrapped.key_id);
         let encrypted = BASE64.decode(wrapped.encrypted.as_bytes()).unwrap_or_default();
-        self.keyring.unwrap_secret(id, &name_of(owner, &key.selector), &encrypted).ok_or_else(|| {
-            format!(
-                "[authentication] key_file lacks the key {id}; copy the file from another node, and reload"
-            )
-        })
+        self.keyring.unwrap_secret(id, &name_of(owner, &key.selector), &encrypted).ok_or_else(|| lack_of(id))
     }
 
     /// Unwraps and parses a key of the record `owner`.
@@ -187,6 +209,11 @@ impl Signing {
 pub fn read_keys(queue: &Queue, owner: &Key<DkimKeys>) -> Result<DkimKeys, String> {
     let keys = View::new(queue, clock::wall()).peek(owner);
     keys.map(Option::unwrap_or_default).map_err(|why| why.to_string())
+}
+
+/// Words the lack of a wrapping key, with its remedy.
+pub fn lack_of(id: KeyId) -> String {
+    format!("[authentication] key_file lacks the key {id}; copy the file from another node, and reload")
 }
 
 /// Returns the name to which a private key is bound, so that it opens in no other place.

@@ -192,6 +192,11 @@ impl DkimKeys {
         self.keys.iter().find(|key| key.state == state)
     }
 
+    /// Lists the id of the wrapping key of each private half.
+    pub fn wrapping_keys(&self) -> Vec<u32> {
+        self.keys.iter().filter_map(|key| Some(key.private_key.as_ref()?.key_id)).collect()
+    }
+
     /// Returns the active key, if DNS lacked its record at the last look.
     pub fn unpublished(&self) -> Option<&DkimKey> {
         self.find(KeyState::Active).filter(|key| key.missing_since.is_some())

@@ -124,6 +124,7 @@ kinds! {
     TestMail "test-mail" unsaved,
     TestMailWay "test-mail-way" unsaved,
     Undelivered "undelivered" unsaved,
+    UpgradeHold "upgrade-hold" unsaved,
     Webhook "webhook" unsaved,
     WebhookResult "webhook-result" unsaved,
 }

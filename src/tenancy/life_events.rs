@@ -94,7 +94,7 @@ fn row(kind: Kind) -> [Fate; 9] {
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Stays, Stays, Ends],
         // These are the service's own. A customer's logs outlive it.
         Archiving | Awaited | Backup | Conflict | CountsSerial | Drill | Egress | FilterRemoval | Guard
-        | LogStore | Model | Outbox | Retention | Secret | Statements => [Stays; 9],
+        | LogStore | Model | Outbox | Retention | Secret | Statements | UpgradeHold => [Stays; 9],
     }
 }
 

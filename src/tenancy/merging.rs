@@ -58,7 +58,8 @@ impl Rule {
             ApiKey | KeyRealm | Credential | CredentialIndex | Invitation | Person | Address | SsoLogin => {
                 Rule::Access
             }
-            Beginning | FormerDomain | Retention | Suspended | Suspension | Pause | Owner | Sso => Rule::Hold,
+            Beginning | FormerDomain | Retention | Suspended | Suspension | Pause | Owner | Sso
+            | UpgradeHold => Rule::Hold,
             Addresses | Contacts | Customer | Directory | Dkim | Domain | Feed | Filter | FilterRemoval
             | LogStore | Mailbox | Model | Protected | Reseller | ResellerLogo | Secret | Sender
             | Sending | SendingLimits | Statements => Rule::Setting,
@@ -90,6 +91,7 @@ pub fn stands_by_itself(key: &str) -> bool {
                 | Sender
                 | SendingLimits
                 | Statements
+                | UpgradeHold
         )
     )
 }

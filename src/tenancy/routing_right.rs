@@ -11,7 +11,7 @@
 //! | whoever has verified a new domain | its first destination, and its first list |
 //!
 //! A new domain has no mail to protect, so the right to its first list ends with its first message.
-//! It also ends when a node restarts, because a crash loses the newest counts of mail. A first
+//! It also ends when a node crashes, because that loses the newest counts of mail. A first
 //! destination that has failed its check, and has never taken mail, can be corrected for a week. A
 //! change outlasts the consent under which it was made.
 

@@ -7,8 +7,8 @@
 //!
 //! ```text
 //! pki         renewal of certificates and of their authority
-//! backup      the file of a backup; taking and restoring one
 //! logstore    the log store: 30 clear days, and encrypted archives
+//! backup      the file of a backup; taking and restoring one
 //! rescue      export and recovery from a surviving data directory
 //! testmail    a plain SMTP client and server for test mail
 //! drill       failover drills

@@ -162,6 +162,11 @@ impl Keyring {
         self.keys.first().map(|(id, _)| *id)
     }
 
+    /// The ids of all keys, the active one first.
+    pub fn ids(&self) -> Vec<KeyId> {
+        self.keys.iter().map(|(id, _)| *id).collect()
+    }
+
     /// The keys for the records of a segment.
     pub fn of_segment(&self, segment: SegmentId) -> SegmentKeys {
         let keys = self.keys.iter().map(|(id, key)| (*id, key.clone(), OnceCell::new())).collect();

@@ -67,6 +67,7 @@ impl ZoneServer {
             "NS" => (NS, encode_name),
             "TXT" => (16, |value| value.as_bytes().chunks(255).flat_map(with_length).collect()),
             "MX" => (15, encode_mx),
+            "TLSA" => (52, encode_tlsa),
             _ => panic!("unknown record type {kind}"),
         };
         let name = name.trim_end_matches('.').to_lowercase();
@@ -153,6 +154,11 @@ fn with_length(bytes: &[u8]) -> Vec<u8> {
 fn encode_name(name: &str) -> Vec<u8> {
     let labels = name.split('.').filter(|label| !label.is_empty());
     labels.map(str::as_bytes).flat_map(with_length).chain([0]).collect()
+}
+
+fn encode_tlsa(value: &str) -> Vec<u8> {
+    let digest = value.strip_prefix("3 1 1 ").expect("a record of a key's digest");
+    [vec![3, 1, 1], data_encoding::HEXLOWER.decode(digest.as_bytes()).expect("hexadecimal")].concat()
 }
 
 fn encode_mx(value: &str) -> Vec<u8> {

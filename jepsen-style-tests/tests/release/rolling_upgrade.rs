@@ -95,3 +95,34 @@ fn p1_p4_a_rolling_upgrade_of_a_fleet_loses_nothing_and_repeats_nothing() {
     }
     assert_eq!(load.finish(|| fleet.wait_drained(), &customer).duplicated, []);
 }
+
+#[test]
+fn a_fleet_that_is_wholly_upgraded_under_a_hold_can_go_back() {
+    let Some(older) = older_binary() else { return };
+    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_program(older.clone()));
+    let level = |fleet: &Fleet, name| fleet.nodes(name).wait_healthy()["feature_level"].as_u64().unwrap();
+    let before = level(&fleet, "lv");
+    let run_on = |fleet: &mut Fleet, program: &Path, nodes: &[(&str, u64)]| {
+        for (name, id) in nodes {
+            fleet.nodes_mut(name).use_program(program.into());
+            restart(fleet.nodes_mut(name), *id);
+        }
+    };
+    let all = [("lv", 1), ("lv", 2), ("lv", 3), ("la", 1), ("la", 2), ("la", 3)];
+    run_on(&mut fleet, &binary(), &all[..3]);
+    let refused = fleet.nodes("lv").ask(&["upgrade", "hold"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("has no hold"), "{refused:?}");
+    run_on(&mut fleet, &binary(), &all[3..5]);
+    operate(&binary(), fleet.nodes("la"), "node drain 3");
+    operate(&binary(), fleet.nodes("lv"), "upgrade hold");
+    operate(&binary(), fleet.nodes("la"), "node resume 3");
+    run_on(&mut fleet, &binary(), &all[5..]);
+    std::thread::sleep(Duration::from_secs(10));
+    assert_eq!([level(&fleet, "la"), level(&fleet, "lv")], [before; 2]);
+
+    run_on(&mut fleet, &older, &all);
+    fleet.wait_well();
+    run_on(&mut fleet, &binary(), &all);
+    operate(&binary(), fleet.nodes("lv"), "upgrade finish");
+    wait_for("the new level", TIMEOUT, || level(&fleet, "la") > before && level(&fleet, "lv") > before);
+}

@@ -380,3 +380,30 @@ fn a_rotation_leaves_a_spare_key_for_a_node_whose_key_it_cannot_see() {
     start_all(&mut nodes);
     nodes.wait_accepting();
 }
+
+#[test]
+fn a_backup_counts_only_once_its_copy_is_made() {
+    if program("rclone").is_none() {
+        return;
+    }
+    let nodes = Nodes::start_with(|_, text| text);
+    secret(&nodes.dir().join("backup.key"), &"5a".repeat(32));
+    let back_up = |file: &str, remote: &str| {
+        format!("holdfast backup {file} --config node-1.toml --key-file backup.key --copy-to {remote}")
+    };
+    let is_noted =
+        || (1..=3).any(|id| !nodes.metrics(id).unwrap().contains("\nholdfast_backup_timestamp_seconds 0\n"));
+    assert_refused(&nodes, &back_up("a.backup", "folder"), "needs an rclone remote");
+    assert_refused(
+        &nodes,
+        &back_up("b.backup", ":local:backup.key/below"),
+        "b.backup is whole, but was not copied",
+    );
+    assert!(!is_noted());
+    run(&nodes, &back_up("c.backup", ":local:far"), 0);
+    assert!(is_noted());
+    let fetch = "rm c.backup; rclone copy :local:far/c.backup .; ls far; \
+                 holdfast restore c.backup --verify --config node-1.toml --key-file backup.key";
+    let fetched = run(&nodes, fetch, 0);
+    assert!(fetched.contains("c.backup is whole") && !fetched.contains("a.backup"));
+}

@@ -4,7 +4,8 @@
 //! nodes. An installed file therefore stands in for such a file. Its first line has the digest of
 //! the file that it replaces, so it stops counting once an operator changes that file.
 //!
-//! A certificate from ACME stands in for `[smtp] tls_cert` while both are for the same key.
+//! A certificate from ACME stands in for `[smtp] tls_cert`, and brings its key along. One that an
+//! earlier version stored without a key counts only while both are for the same key.
 
 use std::path::{Path, PathBuf};
 
@@ -12,8 +13,9 @@ use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use super::node_file::Config;
-use crate::tls::pem_file;
+use super::smtp::CertificateFiles;
 use crate::tls::x509::X509;
+use crate::tls::{certificate, pem_file};
 
 /// A port with mutual TLS, named after its section of the node file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,19 +122,32 @@ impl Config {
                 }
             }
         }
-        if let Some(named) = effective.smtp.tls_cert.as_mut().filter(|_| self.acme.is_on()) {
-            let key = |file: &Path| X509::read(file).ok().map(|certificate| certificate.public_key());
-            let ordered = self.acme_certificate_file();
-            if key(&ordered).is_some_and(|own| key(named) == Some(own)) {
-                *named = ordered;
-            }
+        if self.acme.is_on() {
+            effective.use_acme_certificates();
         }
         Ok(effective)
     }
 
-    /// Returns the path of the certificate from ACME, which need not exist.
-    pub fn acme_certificate_file(&self) -> PathBuf {
-        self.node.data_dir.join("pki/acme.crt")
+    fn use_acme_certificates(&mut self) {
+        let [main, rsa] = self.acme_certificate_files();
+        let public_key = |file: &Path| X509::read(file).ok().map(|certificate| certificate.public_key());
+        let has_key = |file: &Path| public_key(file).is_some() && certificate::key("", file).is_ok();
+        if has_key(&main) {
+            self.smtp.tls_key = Some(main.clone());
+            self.smtp.tls_cert = Some(main);
+        } else if public_key(&main)
+            .is_some_and(|own| self.smtp.tls_cert.as_deref().and_then(public_key) == Some(own))
+        {
+            self.smtp.tls_cert = Some(main);
+        }
+        if has_key(&rsa) && !self.smtp.certificate.iter().any(|it| it.cert == rsa) {
+            self.smtp.certificate.push(CertificateFiles { cert: rsa.clone(), key: rsa });
+        }
+    }
+
+    /// Returns the paths of the certificate from ACME and of the one for RSA, which need not exist.
+    pub fn acme_certificate_files(&self) -> [PathBuf; 2] {
+        ["pki/acme.crt", "pki/acme-rsa.crt"].map(|name| self.node.data_dir.join(name))
     }
 
     /// Lists every pair of certificate and key.

@@ -111,7 +111,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.distinguished_name.push(DnType::CommonName, format!("Holdfast cluster {name}"));
         set_validity(&mut params, from_now(AUTHORITY_DAYS * DAY_S));
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let key = KeyPair::generate()?;
         let certificate = X509::from_der(params.self_signed(&key)?.der())?;
         Ok(Authority { issuer: Issuer::new(params, key), certificate })
     }
@@ -173,7 +173,7 @@ impl Authority {
     /// # Errors
     /// If `params` cannot be encoded.
     pub fn issue_with(&self, params: CertificateParams, days: i64) -> anyhow::Result<(String, String)> {
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let key = KeyPair::generate()?;
         let certificate = self.sign(params, &key.subject_public_key_info(), from_now(days * DAY_S))?;
         Ok((certificate.pem(), key.serialize_pem()))
     }

@@ -29,6 +29,9 @@ pub(super) struct Common {
     /// A mail configuration of Alertmanager.
     #[serde(skip_serializing_if = "Table::is_empty")]
     pub(super) holdfast_alerts: Table,
+    /// The URL of the outside watcher.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) holdfast_heartbeat: Option<String>,
     /// Only in a datacenter's group.
     #[serde(skip_serializing)]
     pub(super) holdfast_datacenter: Option<String>,

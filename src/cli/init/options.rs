@@ -121,6 +121,9 @@ pub(crate) struct ServiceOptions {
     /// A mail server outside the service, which takes the alerts for the postmaster
     #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_server, requires_all = ["store", "postmaster"])]
     pub alerts_via: Option<String>,
+    /// The URL of an outside watcher, which gets a POST each minute while monitoring works. Have it page you when they stop
+    #[arg(long, value_name = "URL", value_parser = parse_heartbeat, requires = "alerts_via")]
+    pub heartbeat: Option<String>,
     /// Admit operators' commands only from this address or network; may be repeated [default: from anywhere]
     #[arg(long, value_name = "NETWORK", value_parser = parse_network, requires = "domain")]
     pub operators_from: Vec<String>,
@@ -145,6 +148,17 @@ fn parse_domain(text: &str) -> Result<String, &'static str> {
         name.contains('.') && !name.contains('_') && name.parse::<std::net::IpAddr>().is_err()
     };
     host::ascii_name(text.trim()).filter(is_domain).ok_or("write a domain such as relay.example.org")
+}
+
+fn parse_heartbeat(text: &str) -> Result<String, String> {
+    let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
+    // Ansible would take braces for a template.
+    let is_fit = |rest: &str| !rest.is_empty() && !rest.contains([' ', '{', '}']);
+    if rest.is_some_and(is_fit) {
+        Ok(text.into())
+    } else {
+        Err("give a URL that begins with https://".into())
+    }
 }
 
 fn parse_server(text: &str) -> Result<String, &'static str> {

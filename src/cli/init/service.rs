@@ -227,6 +227,13 @@ impl<'a> Service<'a> {
                 "warning: {ZONE_FILE} publishes the private address {address}; name the real one with public="
             );
         }
+        if !self.common.holdfast_alerts.is_empty() && self.common.holdfast_heartbeat.is_none() {
+            eprintln!(
+                "warning: without --heartbeat, nobody hears if monitoring itself fails; set holdfast_heartbeat in {} \
+                 to the URL of an outside watcher",
+                inventory::COMMON_FILE
+            );
+        }
         let is_own = |name: &str| name == self.domain || name.ends_with(&format!(".{}", self.domain));
         let alerts = |key| self.common.holdfast_alerts.get(key).and_then(Value::as_str).unwrap_or_default();
         let server = alerts("smarthost").rsplit_once(':').map(|it| it.0);
@@ -327,6 +334,7 @@ fn found(
         holdfast_superuser_keys: vec![public_key],
         holdfast_operators_from: options.service.operators_from.clone(),
         holdfast_alerts: alerts.unwrap_or_default(),
+        holdfast_heartbeat: options.service.heartbeat.clone(),
         holdfast_datacenter: None,
     })
 }

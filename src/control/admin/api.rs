@@ -9,7 +9,7 @@ use super::operation::{AnyOperation, Context, Outcome, Policy};
 use super::reason::Reason;
 use super::{
     audit, backup, config, customer, dkim, drill, fleet, logs, mailboxes, members, model, node, panel, pki,
-    quarantine, queue, routes, sending, trace,
+    quarantine, queue, routes, sending, trace, upgrade,
 };
 use crate::operations::error::OperationError;
 
@@ -77,6 +77,7 @@ requests! {
         ClusterUpdate(members::UpdateMember),
         ClusterRemove(members::RemoveMember),
         ClusterTransfer(members::TransferLeadership),
+        UpgradeHold(upgrade::HoldLevel),
         DkimShow(dkim::ShowKeys),
         DkimNew(dkim::AddKey),
         DkimRevoke(dkim::RevokeKey),

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `operation` | the trait of an operation, and the policy that each must state |
 //! | `audit`, `config`, `customer`, `dkim`, `fleet`, `mailboxes`, `members`, `node` | the operations of one topic |
-//! | `panel`, `quarantine`, `queue`, `routes`, `sending` | the same |
+//! | `panel`, `quarantine`, `queue`, `routes`, `sending`, `upgrade` | the same |
 //! | `backup`, `drill`, `logs`, `model`, `pki`, `trace` | operations that take several steps |
 //! | `api`, `requests.txt` | the requests and answer lines on the wire, and their pinned bytes |
 //! | `reason` | the code of a failed request |
@@ -56,3 +56,4 @@ pub mod sending;
 pub mod server;
 pub mod trace;
 pub mod trace_client;
+pub mod upgrade;

@@ -35,6 +35,8 @@ use crate::operations::journals::Question;
 const LOADING_S: u64 = 30;
 /// Attempts at a change that accepts any version and keeps losing races.
 const ATTEMPTS_MAX: usize = 32;
+const NO_ALIASES: &str = "You can load this list only without its aliases, unless the domain is new and cannot \
+                          have had mail.";
 const MAIL_UNKNOWN: &str = "A part of our service does not answer, so we cannot tell whether this domain has had \
                             mail. Try again later, or load the list without aliases.";
 
@@ -321,7 +323,10 @@ impl Caller {
                 && let Err(refusal) = self.read(|view| self.require_may_route(view, customer))
                 && !self.is_first_list(domain).await?
             {
-                return Err(refusal);
+                return Err(match refusal {
+                    ServiceError::Forbidden(why) => ServiceError::Forbidden(format!("{NO_ALIASES} {why}")),
+                    other => other,
+                });
             }
             planned.plan.warnings.extend(warnings::of_regrouping(&owner, &regrouping));
         } else if is_whole && self.read(|view| addresses::count_further(view, &owner))? > 0 {
@@ -345,7 +350,7 @@ impl Caller {
         if answers.items.contains(&true) {
             return Ok(false);
         }
-        if answers.clusters.iter().any(|it| it.nodes.is_empty() || !it.absent.is_empty()) {
+        if !answers.are_complete() {
             return Err(ServiceError::Refused(MAIL_UNKNOWN.into()));
         }
         // A node forgets its counts once they are replicated, which may have happened meanwhile.

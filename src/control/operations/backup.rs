@@ -107,6 +107,9 @@ pub struct RestoreTarget {
     /// The cluster's feature level; 0 from a node that knows no partitions.
     #[serde(default)]
     pub feature_level: u8,
+    /// The ids of the answering node's wrapping keys; `None` from an earlier version.
+    #[serde(default)]
+    pub wrapping_keys: Option<Vec<u32>>,
 }
 
 /// The record of the newest backup that reached a disk whole.
@@ -197,6 +200,7 @@ impl Operations {
         read_barrier(&self.cluster).await?;
         self.shared_settings().wait_as_primary(LEASE_TIMEOUT).await?;
         let authorities = self.authorities().await?;
+        let wrapping_keys = Some(self.wrapping_keys().into_iter().map(|id| id.0).collect());
         let queue = lock(&self.queue);
         let state = queue.restore_state();
         if !queue.may_restore(&Kind::Customer.key("")) {
@@ -217,6 +221,7 @@ impl Operations {
             authorities,
             loaded_parts,
             drops_other,
+            wrapping_keys,
             feature_level: queue.level(),
         })
     }

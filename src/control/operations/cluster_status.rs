@@ -62,6 +62,8 @@ pub struct ClusterStatus {
     pub lacks_panel: bool,
     /// The cluster's feature level.
     pub feature_level: u8,
+    /// True if an operator holds it.
+    pub level_held: bool,
     /// The members, ordered by id.
     pub members: Vec<MemberStatus>,
     /// Faults of the nodes that an operator must mend.
@@ -217,6 +219,7 @@ impl Operations {
         let is_stale = report.leader.is_none() || !self.cluster.has_earlier_commits();
         let facts = self.facts.get();
         let feature_level = lock(&self.queue).level();
+        let held_level = self.held_level();
         let is_blank = lock(&self.queue).is_blank();
         let leader = report.leader.and_then(|leader| NodeStatus::of_member(&report, leader));
         let queue = self.queue_status(leader.as_ref()).await;
@@ -246,11 +249,14 @@ impl Operations {
             is_blank,
             lacks_panel,
             feature_level,
+            level_held: held_level.is_some(),
             problems,
             stranded,
             warnings: warnings(&members, &facts)
                 .into_iter()
                 .chain(self.open_restore())
+                .chain(held_level)
+                .chain(self.earlier_wrapping_key())
                 .chain(self.bouncing())
                 .chain(self.kept_rejections())
                 .chain(self.unused_logins())

@@ -79,6 +79,8 @@ pub struct Operations {
     pub tunnels: super::tunnel_state::Tunnels<Operations>,
     /// The seconds in which this node took mail.
     pub uptime: Mutex<holdfast_events::trace::uptime::Uptime>,
+    /// The wrapping key, if the last look found that no DKIM key needs another of this node's.
+    pub sole_wrapping_key: Mutex<Option<holdfast_storage::encryption::KeyId>>,
     /// The hour, and the operators' reads that were journaled in it.
     pub looks: Mutex<(u64, std::collections::BTreeSet<holdfast_events::trace::look::Look>)>,
     /// The identity that signs receipts, as of the last reload.

@@ -15,6 +15,8 @@ impl Operations {
         background.start("fleet_hosts", RunsOn::Node, self, Self::watch_other_clusters);
         background.start("service_keys", RunsOn::Primary, self, Self::watch_service_keys);
         background.start("domain_keys", RunsOn::Primary, self, Self::watch_domain_keys);
+        background.start("wrapping_key_check", RunsOn::Node, self, Self::check_wrapping_keys);
+        background.start("key_wrapping", RunsOn::Primary, self, Self::rewrap_keys);
         background.start("outgoing_removals", RunsOn::Leader, self, Self::follow_removals);
         background.start("member_journal", RunsOn::Node, self, Self::journal_members);
         background.start("owner_journal", RunsOn::Node, self, Self::journal_owners);

@@ -111,6 +111,7 @@ impl Operations {
             }
             Question::Tail(cursors) => Ok(json!(self.tail(cursors).await?)),
             Question::Uptime => Ok(json!(*lock(&self.uptime))),
+            Question::WrappingKey => Ok(json!(self.wrapping_keys().first().map(|id| id.0))),
             Question::Examples => Ok(json!(self.own_examples().await?)),
             Question::Uncounted(domains, since_unix_s) => {
                 let journal = self.journal.clone();

@@ -54,6 +54,8 @@ pub enum Question {
     Uptime,
     /// Asks for the features of the mail that it has collected for training.
     Examples,
+    /// Asks for the id of its active wrapping key.
+    WrappingKey,
 }
 
 /// Returns the name of a node among those of all clusters, in [`Question::Events`].
@@ -104,6 +106,11 @@ fn with_causes(asked: Asked<u64, Value>) -> ByNode {
 }
 
 impl<T: DeserializeOwned> Answers<T> {
+    /// True if every node of every cluster has answered.
+    pub fn are_complete(&self) -> bool {
+        self.clusters.iter().all(|it| !it.nodes.is_empty() && it.absent.is_empty())
+    }
+
     fn of(clusters: Vec<(AskedCluster, ByNode)>) -> Answers<T> {
         let mut answers = Answers { clusters: Vec::new(), items: Vec::new() };
         for (mut cluster, by_node) in clusters {

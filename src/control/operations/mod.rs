@@ -102,6 +102,8 @@ pub mod trace;
 mod training;
 pub mod tunnel;
 pub mod tunnel_state;
+pub mod upgrade_hold;
 pub mod waiting;
+pub mod wrapping_keys;
 
 pub use context::{Operations, Sink};

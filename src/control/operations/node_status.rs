@@ -39,6 +39,9 @@ pub struct NodeStatus {
     /// The tags of fields that it knows; see [`holdfast_core::queue::tagged`].
     #[serde(default)]
     pub tags: Tags,
+    /// True if it knows of an operator's hold on the feature level.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub level_held: bool,
     /// On the leader: the number of held messages, and of the deferred ones among them.
     #[serde(default)]
     pub held: Option<(usize, usize)>,

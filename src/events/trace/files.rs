@@ -141,6 +141,8 @@ pub(super) struct Files {
     disk_bytes: u64,
     /// These files get one of this many parts of the journal's size.
     pub(super) size_parts: u64,
+    /// True if the last run did not end in an orderly way.
+    pub(super) follows_crash: bool,
     /// Oldest first.
     pub(super) list: VecDeque<JournalFile>,
     /// The last of `list`, while it is appended to.
@@ -189,6 +191,7 @@ impl Files {
             reserve_bytes,
             disk_bytes: disk_bytes.filter(|bytes| *bytes > 0).unwrap_or(u64::MAX),
             size_parts: 1,
+            follows_crash: gap.is_some(),
             list: list.into(),
             open: None,
             unwritten_gaps: gap.into_iter().collect(),

@@ -5,7 +5,9 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `settings` | the names, the keys and the certificate in use |
+//! | `settings` | the names and the keys |
+//! | `stored` | the file of a certificate and its key |
+//! | `renewal` | the upkeep of one certificate: when it is due, and for which key it is ordered |
 //! | `account` | the account of all nodes, and the answer to a challenge |
 //! | `schedule` | the pauses between orders |
 //! | `rehearsal` | the node's own check of its names |
@@ -15,53 +17,41 @@
 //! which must all resolve to the nodes. A listener or panel with its own `tls_cert` keeps that.
 //! Each node needs its own `hostname`, because Let's Encrypt issues only five certificates a week
 //! for one set of names. `[smtp] tls_cert` is served until the first certificate lies in
-//! `DATA_DIR/pki/acme.crt`. Renewal begins when a third of the lifetime is left.
+//! `DATA_DIR/pki/acme.crt`. A second, for clients that know only RSA, follows in `acme-rsa.crt`.
 //!
-//! There is no DNS challenge, no external account binding, and no early renewal at the authority's
-//! request (RFC 9773).
+//! There is no DNS challenge, and no external account binding.
 #![expect(clippy::disallowed_methods, reason = "listeners bind")]
 
 mod account;
 mod order;
 mod rehearsal;
+mod renewal;
 mod schedule;
 mod settings;
+mod stored;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use holdfast_base::background::{Background, BackgroundJob, RunsOn};
-use holdfast_base::clock;
 use holdfast_base::config::Config;
-use holdfast_base::dns::Dns;
 use holdfast_base::reloadable::Reloadable;
 use holdfast_base::sync::lock;
-use holdfast_base::tls::certificate::date;
-use holdfast_base::tls::{pem_file, x509};
 use holdfast_cluster::net::Listener;
 use holdfast_control::operations::node_status::AcmeState;
 use holdfast_relay::receive::plain_http;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
 
-use self::schedule::Schedule;
+use self::renewal::{KeyKind, Renewal};
 pub(super) use self::settings::Settings;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause after a rehearsal that has failed.
-const REHEARSAL_PAUSE: Duration = Duration::from_secs(10);
-/// Time after which a node orders although its rehearsals fail, because the world may see its names otherwise.
-const REHEARSAL_PATIENCE: Duration = Duration::from_secs(3600);
-const ORDER_TIMEOUT: Duration = Duration::from_mins(8);
-/// Longest random delay of an order, which keeps nodes that start together apart.
-const SPREAD_MS: u32 = 3000;
-/// Most characters of a failure in the node's status.
-const FAILURE_CHARS_MAX: usize = 400;
+/// Time after which a round is overdue. It may have an order of each kind.
+const ROUND_TIME_MAX: Duration = Duration::from_mins(20);
 
 /// The ACME client of a node. It exists also while `[acme]` is off.
 pub(super) struct Acme {
@@ -78,13 +68,6 @@ pub(super) struct Acme {
 
 /// New settings, which can no longer fail.
 pub(super) struct Prepared(Option<Settings>, Option<(SocketAddr, Listener)>);
-
-/// The memory of the job.
-struct Progress {
-    schedule: Schedule,
-    /// The reason why rehearsals fail, their beginning, and the time of the next.
-    obstacle: Option<(String, Instant, Instant)>,
-}
 
 impl Acme {
     pub(super) fn new(background: &Background) -> Arc<Acme> {
@@ -139,113 +122,32 @@ impl Acme {
         self.is_hurried.store(true, Ordering::Relaxed);
     }
 
-    /// Starts the job that orders. It keeps its schedule in `file`.
-    pub(super) fn start(self: &Arc<Self>, file: PathBuf) {
-        self.background.start("acme", RunsOn::Node, self, move |acme, job| acme.run(file.clone(), job));
+    /// Starts the job that orders.
+    pub(super) fn start(self: &Arc<Self>) {
+        self.background.start("acme", RunsOn::Node, self, Self::run);
     }
 
-    async fn run(self: Arc<Self>, file: PathBuf, job: BackgroundJob) {
-        let stored = pem_file::read(&file).ok().and_then(|text| serde_json::from_str(&text).ok());
-        let mut progress = Progress { schedule: stored.unwrap_or_default(), obstacle: None };
+    async fn run(self: Arc<Self>, job: BackgroundJob) {
+        let mut renewals = [KeyKind::Default, KeyKind::Rsa].map(Renewal::new);
         loop {
             job.rest(POLL_INTERVAL).await;
             let loaded = self.settings.get();
             let Some(settings) = &*loaded else { continue };
-            progress.schedule.concern(&settings.directory, &settings.subject);
-            if self.is_hurried.swap(false, Ordering::Relaxed) && is_due(settings) {
-                progress.schedule.hurry();
-            }
-            if !is_due(settings) {
-                progress.obstacle = None;
-            } else if Box::pin(self.try_order(settings, &mut progress)).await {
-                let text = serde_json::json!(progress.schedule).to_string();
-                if let Err(why) = pem_file::replace(&file, &text, 0o600) {
-                    job.fail(&format_args!("{why:#}"));
+            job.begin_round(ROUND_TIME_MAX);
+            let is_hurried = self.is_hurried.swap(false, Ordering::Relaxed);
+            for renewal in &mut renewals {
+                match Box::pin(renewal.advance(settings, is_hurried)).await {
+                    Ok(true) => self.written.notify_one(),
+                    Ok(false) => {}
+                    Err(why) => job.fail(&format_args!("{why:#}")),
                 }
             }
-            self.state.set(Option::as_ref(&self.settings.get()).map(|it| state_of(it, progress.failure())));
+            let state = |it| state_of(it, renewals.iter().find_map(|renewal| renewal.failure(it)));
+            self.state.set(Option::as_ref(&self.settings.get()).map(state));
         }
     }
-
-    /// Orders a certificate if the time has come. Returns true if it has asked the authority.
-    async fn try_order(&self, settings: &Settings, progress: &mut Progress) -> bool {
-        let is_rehearsed = progress.obstacle.as_ref().is_some_and(|(.., next)| clock::now() < *next);
-        if is_rehearsed || progress.schedule.waits_until(clock::unix_s()).is_some() {
-            return false;
-        }
-        tokio::time::sleep(Duration::from_millis((clock::random() % SPREAD_MS).into())).await;
-        let cost = Arc::new(order::Cost::default());
-        // A new resolver remembers no absence of a record that has been published since.
-        let result = match Dns::new(&settings.dns).map(Arc::new) {
-            Ok(dns) => {
-                if !progress.may_order(rehearsal::obstacle(settings, &dns).await) {
-                    return false;
-                }
-                let ordered =
-                    timeout(ORDER_TIMEOUT, Box::pin(order::certificate(settings, dns, cost.clone())));
-                ordered
-                    .await
-                    .context("the authority took too long")
-                    .and_then(|chain| install(settings, &chain?))
-            }
-            Err(why) => Err(why),
-        };
-        match result {
-            Ok(x509::Validity { from, until }) => {
-                tracing::info!("a certificate from ACME has arrived, valid until {}", date(until));
-                progress.schedule.note_success(clock::unix_s(), until.abs_diff(from));
-                self.written.notify_one();
-            }
-            Err(why) => {
-                let printable = |c: char| if c.is_control() { ' ' } else { c };
-                let why =
-                    String::from_iter(format!("{why:#}").chars().take(FAILURE_CHARS_MAX).map(printable));
-                tracing::warn!("no certificate from ACME: {why}");
-                let was_checked = cost.was_checked.load(Ordering::Relaxed);
-                let retry_after_s = cost.retry_after_s.load(Ordering::Relaxed);
-                progress.schedule.note_failure(clock::unix_s(), why, was_checked, retry_after_s);
-            }
-        }
-        true
-    }
-}
-
-impl Progress {
-    /// Notes the result of a rehearsal, and decides whether the order follows.
-    fn may_order(&mut self, obstacle: Option<String>) -> bool {
-        let known = self.obstacle.take();
-        let now = clock::now();
-        let Some(why) = obstacle else { return true };
-        if known.as_ref().is_none_or(|(before, ..)| *before != why) {
-            tracing::warn!("no certificate is ordered yet: {why}");
-        }
-        let since = known.map_or(now, |(_, since, _)| since);
-        self.obstacle = (now < since + REHEARSAL_PATIENCE).then_some((why, since, now + REHEARSAL_PAUSE));
-        self.obstacle.is_none()
-    }
-
-    fn failure(&self) -> Option<String> {
-        let next =
-            self.schedule.waits_until(clock::unix_s()).map(|at| format!("; next try at {}", date(at as i64)));
-        let of_order = self.schedule.failure.clone().map(|why| why + next.as_deref().unwrap_or_default());
-        self.obstacle.as_ref().map(|(why, ..)| why.clone()).or(of_order)
-    }
-}
-
-fn is_due(settings: &Settings) -> bool {
-    settings.served.is_none_or(|served| served.renewal_due() <= clock::unix_s() as i64)
 }
 
 fn state_of(settings: &Settings, failure: Option<String>) -> AcmeState {
-    AcmeState { is_missing: settings.served.is_none(), failure: failure.filter(|_| is_due(settings)) }
-}
-
-/// Writes a chain where the next reload finds it, and returns its dates.
-fn install(settings: &Settings, chain: &[x509::X509]) -> anyhow::Result<x509::Validity> {
-    pem_file::replace(
-        &settings.file,
-        &(settings::header(&settings.directory) + &x509::bundle(chain)),
-        0o600,
-    )?;
-    Ok(chain[0].validity())
+    AcmeState { is_missing: settings.stored[KeyKind::Default as usize].served.is_none(), failure }
 }

@@ -1,4 +1,4 @@
-//! Orders one certificate (RFC 8555), over the node's own DNS and TLS.
+//! Orders a certificate (RFC 8555), and asks when to renew it (RFC 9773), with our own DNS and TLS.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use http_body_util::{BodyExt, Full};
 use hyper::header::RETRY_AFTER;
 use hyper::{Request, Response, StatusCode};
 use instant_acme::{
-    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeStatus, ChallengeType, Error,
-    HttpClient, Identifier, Key, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
+    Account, AuthorizationStatus, BodyWrapper, BytesResponse, CertificateIdentifier, ChallengeStatus,
+    ChallengeType, Error, HttpClient, Identifier, Key, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PublicKeyData};
 use tokio::time::timeout;
@@ -33,8 +33,8 @@ const RATE_LIMIT_PAUSE_S: u64 = 3600;
 /// What an order has cost, also if it fails.
 #[derive(Default)]
 pub(super) struct Cost {
-    /// True once the authority was asked to check a name, or to issue.
-    pub(super) was_checked: AtomicBool,
+    /// True once the check of a name has failed, or the authority was asked to issue. It limits both.
+    pub(super) is_counted: AtomicBool,
     /// The wait that the authority has asked for.
     pub(super) retry_after_s: AtomicU64,
 }
@@ -89,43 +89,68 @@ fn retry_after_s(response: &Response<Bytes>, now: u64) -> u64 {
     text.trim().parse().ok().or(until_date).unwrap_or(default)
 }
 
-/// Returns the new chain, leaf first.
+async fn account(settings: &Settings, dns: Arc<Dns>, cost: Arc<Cost>) -> anyhow::Result<Account> {
+    let https = Box::new(Https { dns, tls: settings.tls.clone(), cost });
+    let pkcs8 = &settings.account.pkcs8;
+    let key = (Key::from_pkcs8_der(pkcs8.clone_key())?, pkcs8.clone_key().into());
+    Ok(Account::builder_with_http(https).create_from_key(key, settings.origin.directory.clone()).await?.0)
+}
+
+/// Returns the Unix times between which the authority wants `leaf` renewed, and the pause before asking again.
+pub(super) async fn renewal_window(settings: &Settings, leaf: &X509) -> anyhow::Result<([i64; 2], Duration)> {
+    let id = CertificateIdentifier::try_from(leaf.der()).map_err(anyhow::Error::msg)?;
+    let account = account(settings, Arc::new(Dns::new(&settings.dns)?), Arc::default()).await?;
+    let (info, pause) = account.renewal_info(&id).await?;
+    Ok(([info.suggested_window.start, info.suggested_window.end].map(|it| it.unix_timestamp()), pause))
+}
+
+/// Begins an order. One that names the certificate that it replaces may be exempt from the authority's limits.
+async fn new_order(account: &Account, names: &[Identifier], replaced: Option<&X509>) -> Result<Order, Error> {
+    if let Some(id) = replaced.and_then(|it| CertificateIdentifier::try_from(it.der()).ok()) {
+        match account.new_order(&NewOrder::new(names).replaces(id)).await {
+            // The certificate may be another account's, or a failed order may have replaced it already.
+            Err(Error::Api(problem)) if problem.status != Some(StatusCode::TOO_MANY_REQUESTS.as_u16()) => {}
+            Err(Error::Unsupported(_)) => {}
+            result => return result,
+        }
+    }
+    account.new_order(&NewOrder::new(names)).await
+}
+
+/// Returns a new chain for `key`, leaf first.
 pub(super) async fn certificate(
     settings: &Settings,
+    key: &KeyPair,
+    replaced: Option<&X509>,
     dns: Arc<Dns>,
     cost: Arc<Cost>,
 ) -> anyhow::Result<Vec<X509>> {
-    let key = KeyPair::try_from(&settings.key).context("[smtp] tls_key is of a kind that ACME cannot use")?;
-    let mut params = CertificateParams::new(Vec::from_iter(settings.names.iter().cloned()))?;
+    let mut params = CertificateParams::new(Vec::from_iter(settings.origin.names.iter().cloned()))?;
     params.distinguished_name = DistinguishedName::new();
-    let request = params.serialize_request(&key)?;
+    let request = params.serialize_request(key)?;
 
-    let https = Box::new(Https { dns, tls: settings.tls.clone(), cost: cost.clone() });
-    let pkcs8 = &settings.account.pkcs8;
-    let account_key = (Key::from_pkcs8_der(pkcs8.clone_key())?, pkcs8.clone_key().into());
-    let account = Account::builder_with_http(https).create_from_key(account_key, settings.directory.clone());
-    let (account, _) = account.await?;
+    let account = account(settings, dns, cost.clone()).await?;
     if let Some(contact) = &settings.contact
         && let Err(why) = account.update_contacts(&[contact.as_str()]).await
     {
         tracing::warn!("the ACME authority does not take [acme] contact: {why}");
     }
-    let names = Vec::from_iter(settings.names.iter().cloned().map(Identifier::Dns));
-    let mut order = account.new_order(&NewOrder::new(&names)).await?;
-    cost.was_checked.store(true, Ordering::Relaxed);
-    prove_names(&mut order).await?;
+    let names = Vec::from_iter(settings.origin.names.iter().cloned().map(Identifier::Dns));
+    let mut order = new_order(&account, &names, replaced).await?;
+    prove_names(&mut order, &cost).await?;
+    cost.is_counted.store(true, Ordering::Relaxed);
     order.finalize_csr(request.der()).await?;
     let chain = X509::parse_all(&order.poll_certificate(&POLLING).await?)?;
     let leaf = chain.first().context("the authority sent no certificate")?;
     ensure!(
         leaf.public_key() == key.subject_public_key_info()
-            && settings.names.iter().all(|it| leaf.has_name(it)),
+            && settings.origin.names.iter().all(|it| leaf.has_name(it)),
         "the authority sent a certificate for another key or other names"
     );
     Ok(chain)
 }
 
-async fn prove_names(order: &mut Order) -> anyhow::Result<()> {
+async fn prove_names(order: &mut Order, cost: &Cost) -> anyhow::Result<()> {
     let mut all = order.authorizations();
     while let Some(authorization) = all.next().await {
         let mut authorization = authorization?;
@@ -144,7 +169,9 @@ async fn prove_names(order: &mut Order) -> anyhow::Result<()> {
         Ok(_) => anyhow!("the authority has refused the order"),
         Err(why) => why.into(),
     };
-    Err(failed_check(order).await.map_or(failure, anyhow::Error::msg))
+    let failed_check = failed_check(order).await;
+    cost.is_counted.store(failed_check.is_some(), Ordering::Relaxed);
+    Err(failed_check.map_or(failure, anyhow::Error::msg))
 }
 
 /// Words the first failed check of a name.

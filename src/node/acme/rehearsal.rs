@@ -54,7 +54,7 @@ async fn ask(settings: &Settings, name: &str, address: IpAddr) -> Answer {
 /// cannot reach them itself.
 pub(super) async fn obstacle(settings: &Settings, dns: &Dns) -> Option<String> {
     let mut answers = BTreeMap::new();
-    for name in &settings.names {
+    for name in &settings.origin.names {
         let addresses = match dns.published(name).await {
             Ok(all) => BTreeSet::from_iter(all.into_iter().take(ADDRESSES_MAX)),
             Err(why) => return Some(format!("{name}: {why}; publish its A or AAAA records")),

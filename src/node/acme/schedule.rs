@@ -2,18 +2,19 @@
 //!
 //! | after | the next order waits |
 //! | --- | --- |
-//! | a certificate | a third of its lifetime, up to 36 hours |
-//! | a failure before the authority checked a name | 10 s, doubling up to an hour |
-//! | a later failure | 15 minutes, doubling up to 6 hours |
+//! | a certificate | a third of its lifetime, up to 84 hours |
+//! | a failed check of a name, or a failure to issue | 15 minutes, doubling up to 6 hours |
+//! | any other failure | 10 s, doubling up to an hour |
 //! | the authority's `Retry-After` | that long, up to a week |
 //!
 //! A reload, or a change of the names or the key, ends each wait but the last.
 
+use holdfast_base::tls::x509::Validity;
 use serde::{Deserialize, Serialize};
 
 const HOUR_S: u64 = 3600;
-/// Keeps a node with a wrong clock within five certificates a week, the limit of Let's Encrypt.
-const SUCCESS_PAUSE_MAX_S: u64 = 36 * HOUR_S;
+/// Keeps a node with a wrong clock and two keys within five certificates a week, the limit of Let's Encrypt.
+const SUCCESS_PAUSE_MAX_S: u64 = 84 * HOUR_S;
 const RETRY_AFTER_MAX_S: u64 = 7 * 24 * HOUR_S;
 
 /// All times are Unix seconds.
@@ -24,7 +25,7 @@ pub(super) struct Schedule {
     /// The names and the key of the last order.
     subject: String,
     ordered_at: u64,
-    /// Failures in a row, before and after the authority checked a name.
+    /// Failures in a row: those that the authority does not count, and those that it does.
     failures: [u32; 2],
     pause_s: u64,
     retry_after_s: u64,
@@ -65,15 +66,24 @@ impl Schedule {
         self.pause_s = (lifetime_s / 3).min(SUCCESS_PAUSE_MAX_S);
     }
 
-    pub(super) fn note_failure(&mut self, now: u64, why: String, was_checked: bool, retry_after_s: u64) {
-        let (first_s, last_s) = if was_checked { (900, 6 * HOUR_S) } else { (10, HOUR_S) };
-        let failures = &mut self.failures[usize::from(was_checked)];
+    pub(super) fn note_failure(&mut self, now: u64, why: String, is_counted: bool, retry_after_s: u64) {
+        let (first_s, last_s) = if is_counted { (900, 6 * HOUR_S) } else { (10, HOUR_S) };
+        let failures = &mut self.failures[usize::from(is_counted)];
         self.pause_s = (first_s << (*failures).min(16)).min(last_s);
         *failures = failures.saturating_add(1);
         self.ordered_at = now;
         self.failure = Some(why);
         self.retry_after_s = retry_after_s.min(RETRY_AFTER_MAX_S);
     }
+}
+
+/// Returns the time at which to renew a certificate: within the authority's `window`, or else with a third left.
+///
+/// `spread` chooses the point in the window. Operators are warned in the last quarter, so that is too late.
+pub(super) fn renewal_time(validity: Validity, window: Option<[i64; 2]>, spread: u32) -> i64 {
+    let Some([start, end]) = window else { return validity.renewal_due() };
+    let latest = validity.until - (validity.until - validity.from) * 3 / 10;
+    (start + i64::from(spread) % (end - start).max(1)).min(latest)
 }
 
 #[cfg(test)]
@@ -97,9 +107,21 @@ mod tests {
 
     #[test]
     fn a_node_stays_within_the_limits_of_an_authority() {
-        assert_eq!(orders(7 * 24 * HOUR_S, |it, now| it.note_success(now, 90 * 86_400)), 5);
+        assert_eq!(orders(7 * 24 * HOUR_S, |it, now| it.note_success(now, 64 * 86_400)), 2);
         assert_eq!(orders(HOUR_S, |it, now| it.note_failure(now, String::new(), true, 0)), 3);
         assert_eq!(orders(24 * HOUR_S, |it, now| it.note_failure(now, String::new(), true, 0)), 8);
+    }
+
+    #[test]
+    fn the_authority_chooses_the_time_of_renewal_whatever_the_lifetime() {
+        for days in [6, 45, 64, 90] {
+            let until = days * 86_400;
+            let at = |window| renewal_time(Validity { from: 0, until }, window, 1234);
+            assert_eq!(at(None), until * 2 / 3);
+            assert_eq!(at(Some([until / 2, until / 2 + 1000])), until / 2 + 234);
+            assert_eq!(at(Some([50, 0])), 50, "a revoked certificate is due at once");
+            assert!(at(Some([until, 2 * until])) < until * 3 / 4);
+        }
     }
 
     #[test]

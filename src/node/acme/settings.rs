@@ -1,39 +1,31 @@
 //! Reads all that an order needs from the node file, at the start and at each reload.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
-
 use anyhow::Context;
 use holdfast_base::config::{Config, DnsSection, secret_file};
-use holdfast_base::tls::x509::{Validity, X509};
-use holdfast_base::tls::{certificate, pem_file};
+use holdfast_base::tls::certificate;
+use holdfast_base::tls::x509::X509;
 use holdfast_core::text::hex;
 use holdfast_relay::deliver::tls::client::ClientTls;
 use holdfast_storage::Keyring;
-use rustls::pki_types::PrivateKeyDer;
+use rcgen::KeyPair;
 
 use super::account::AccountKey;
+use super::stored::{Origin, Stored};
 
 pub(crate) struct Settings {
-    pub(super) directory: String,
+    pub(super) origin: Origin,
     pub(super) contact: Option<String>,
     pub(super) account: AccountKey,
-    pub(super) names: BTreeSet<String>,
-    /// The key of `[smtp]`. It never changes by a renewal, so TLSA records and pins stay valid.
-    pub(super) key: PrivateKeyDer<'static>,
-    /// The names and the key's digest.
-    pub(super) subject: String,
+    /// The key that `[smtp]` names, unless it is of a kind that ACME cannot use.
+    pub(super) smtp_key: Option<KeyPair>,
+    /// True if that key also serves the peers.
+    pub(super) is_peer_key: bool,
+    /// True if the fleet publishes the TLSA records, and so holds a new key back until they have spread.
+    pub(super) publishes_tlsa: bool,
     pub(super) dns: DnsSection,
     pub(super) tls: ClientTls,
-    /// The file for the certificate.
-    pub(super) file: PathBuf,
-    /// The dates of the certificate in use, if this authority has issued it for all the names.
-    pub(super) served: Option<Validity>,
-}
-
-/// Returns the first line of the certificate's file.
-pub(super) fn header(directory: &str) -> String {
-    format!("# Issued by {directory}\n")
+    /// The certificate for all clients, and the one for those that know only RSA.
+    pub(super) stored: [Stored; 2],
 }
 
 impl Settings {
@@ -45,10 +37,10 @@ impl Settings {
         if !named.acme.is_on() {
             return Ok(None);
         }
-        let config = named.with_installed_certificates()?;
-        let acme = &config.acme;
-        let file = config.acme_certificate_file();
-        let names = config.public_names();
+        let acme = &named.acme;
+        let mut without_acme = named.clone();
+        without_acme.acme.directory.clear();
+        let config = without_acme.with_installed_certificates()?;
         let (setting, key_file) = if acme.key_file.as_os_str().is_empty() {
             ("[authentication] key_file", &config.authentication.key_file)
         } else {
@@ -61,22 +53,29 @@ impl Settings {
         let authorities = authorities.map(|file| certificate::chain("[acme] ca", file)).transpose()?;
         let smtp = config.smtp.tls_cert.as_ref().zip(config.smtp.tls_key.as_ref());
         let (cert, key) = smtp.context("[acme] needs [smtp] tls_cert and tls_key")?;
-        let in_use = X509::read(cert)?;
-        let digest = hex(&certificate::key_digest(in_use.der()).unwrap_or_default());
-        let is_ordered = *cert == file && pem_file::read(&file)?.starts_with(&header(&acme.directory));
-        let is_served = is_ordered && names.iter().all(|name| in_use.has_name(name));
-        Ok(Some(Settings {
+        let own = X509::read(cert)?;
+        let key = certificate::key("[smtp] tls_key", key)?;
+        let origin = Origin {
             directory: acme.directory.clone(),
+            names: named.public_names(),
+            smtp_key: hex(&certificate::key_digest(own.der()).unwrap_or_default()),
+        };
+        Ok(Some(Settings {
             contact: acme.contact_url(),
             account: account.with_context(|| format!("{setting} = {}", key_file.display()))?,
-            subject: names.iter().fold(digest, |all, name| format!("{all} {name}")),
-            names,
-            key: certificate::key("[smtp] tls_key", key)?,
+            smtp_key: KeyPair::try_from(&key).ok(),
+            is_peer_key: own.public_key() == X509::read(&config.cluster.cert)?.public_key(),
+            publishes_tlsa: config.fleet.dns.as_ref().is_some_and(|dns| dns.tlsa),
             dns: config.dns.clone(),
             tls: ClientTls::new(authorities.unwrap_or_default()).context("[acme] ca")?,
-            file,
-            served: is_served.then(|| in_use.validity()),
+            stored: config.acme_certificate_files().map(|file| Stored::read(file, &origin, &key)),
+            origin,
         }))
+    }
+
+    /// Returns the key's digest and the names. A change of either ends a pause between orders.
+    pub(super) fn subject(&self) -> String {
+        self.origin.names.iter().fold(self.origin.smtp_key.clone(), |all, name| format!("{all} {name}"))
     }
 
     /// Returns a line for the comparison of the nodes' settings, because all must have one account.

@@ -50,7 +50,7 @@ impl CertificateStore {
         match request {
             PkiRequest::Status => {}
             PkiRequest::NewKey if self.new_key.is_some() => {}
-            PkiRequest::NewKey => self.new_key = Some(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?),
+            PkiRequest::NewKey => self.new_key = Some(KeyPair::generate()?),
             PkiRequest::Install { port, certificate, successors } => {
                 self.install(config, *port, certificate, successors)?;
             }

@@ -138,8 +138,8 @@ impl Intake {
         shares.then(|| self.handles.fleet.first_copy())
     }
 
-    /// Notes why a client's mail could not be signed.
-    pub(crate) fn note_signing_failure(&self, why: String) {
+    /// Notes why a client's mail cannot be signed.
+    pub fn note_signing_failure(&self, why: String) {
         *lock(&self.signing_failure) = Some((clock::now(), why));
     }
 

@@ -1,5 +1,6 @@
 //! Pure. Reads a whole backup, which shows it valid, and counts what it holds.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 
 use holdfast_base::tls::operator::Operator;
@@ -8,6 +9,7 @@ use holdfast_core::queue::service_state::StateItem;
 use holdfast_core::queue::tables::restore_state::BackupId;
 use holdfast_core::queue::tagged::Tags;
 use holdfast_storage::Keyring;
+use holdfast_tenancy::dkim_keys::DkimKeys;
 use holdfast_tenancy::is_too_new;
 use holdfast_tenancy::kind::Kind;
 use serde::Serialize;
@@ -37,6 +39,8 @@ pub struct Contents {
     pub counts: Counts,
     /// The tags of its routes.
     pub(crate) tags: Tags,
+    /// The ids of the wrapping keys that open its DKIM keys.
+    pub wrapping_keys: BTreeSet<u32>,
     /// The last record of its audit log.
     pub audit_head: Option<Head>,
     /// True if it revokes the operator who reads it.
@@ -53,6 +57,7 @@ impl Contents {
         let mut reader = Reader::open(input)?;
         let mut counts = Counts::default();
         let mut tags = Tags::new();
+        let mut wrapping_keys = BTreeSet::new();
         let mut parts = 0;
         let mut audit_head = None;
         let mut revokes_reader = false;
@@ -78,6 +83,9 @@ impl Contents {
                         ));
                     }
                     StateItem::Record(record) => {
+                        let value = record.value.filter(|_| Kind::of(&record.key) == Some(Kind::Dkim));
+                        let keys = value.and_then(|it| serde_json::from_slice::<DkimKeys>(&it).ok());
+                        wrapping_keys.extend(keys.unwrap_or_default().wrapping_keys());
                         counts.customers += u64::from(record.key.starts_with(&customer));
                         counts.people += u64::from(record.key.starts_with(&person));
                         counts.api_keys += u64::from(record.key.starts_with(&api_key));
@@ -91,6 +99,16 @@ impl Contents {
             }
         }
         let (id, bytes) = reader.position();
-        Ok(Contents { header: reader.header, id, bytes, parts, counts, tags, audit_head, revokes_reader })
+        Ok(Contents {
+            header: reader.header,
+            id,
+            bytes,
+            parts,
+            counts,
+            tags,
+            wrapping_keys,
+            audit_head,
+            revokes_reader,
+        })
     }
 }

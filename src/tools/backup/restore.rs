@@ -1,7 +1,8 @@
 //! Restores a backup that has been read whole. Each step may be repeated, at any node.
 //!
 //! `--verify` shows only that the file is whole, that the key opens it, and that this version reads
-//! it. `--dry-run` also checks the cluster. Nothing changes if:
+//! it. `--dry-run` also checks the cluster, and fails if the nodes cannot open the DKIM keys, of
+//! which a restore only warns. Nothing changes if:
 //!
 //! * the file is cut short, damaged, altered, or not a backup;
 //! * it is from a newer version, which both the command and the nodes then need;

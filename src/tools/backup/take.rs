@@ -31,6 +31,7 @@ use holdfast_storage::Keyring;
 
 use super::contents::Contents;
 use super::file::{Reader, Writer};
+use crate::logstore::programs;
 
 /// Writes a backup to `target`, and returns what it holds.
 pub async fn take(
@@ -126,4 +127,19 @@ fn with_remedy(error: &anyhow::Error) -> String {
 pub async fn confirm(client: &AdminClient, contents: &Contents) -> anyhow::Result<()> {
     let request = BackupRequest::Confirm { taken_unix_ms: contents.header.origin.taken_unix_ms };
     client.call_each(Target::Any, &calls::backup::<Unread>(request), &mut drop).await
+}
+
+/// Copies a backup into the folder `remote` with rclone, and reads the copy back.
+pub fn copy(file: &Path, remote: &str) -> anyhow::Result<()> {
+    // Without a colon, rclone would take a mistyped remote for a local folder.
+    ensure!(remote.contains(':'), "--copy-to needs an rclone remote, such as s3:bucket/la");
+    let file = std::path::absolute(file)?;
+    let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let folder = file.with_file_name("");
+    let ends = ["--", &folder.to_string_lossy(), remote];
+    for step in [["copy", "--no-traverse", "--s3-no-check-bucket"], ["check", "--one-way", "--download"]] {
+        let mut rclone = programs::command("rclone", &step);
+        programs::run(rclone.args(["--files-from-raw=-", "--contimeout=30s"]).args(ends), name.as_bytes())?;
+    }
+    Ok(())
 }

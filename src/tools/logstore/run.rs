@@ -103,7 +103,8 @@ async fn fetch(store: Arc<Store>) {
         let fetched = Fetched { round, acts: acts.poll(&store).await };
         // Nothing further is fetched meanwhile, so the nodes' journals are the buffer.
         let append = move || {
-            while writer.note("writing", writer.spool.append(&fetched)).is_err() {
+            let write = || writer.require_room(1).and_then(|()| writer.spool.append(&fetched));
+            while writer.note("writing", write()).is_err() {
                 std::thread::sleep(FETCH_INTERVAL)
             }
         };

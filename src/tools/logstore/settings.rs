@@ -19,6 +19,7 @@ pub(super) struct Settings {
     pub(super) archive: String,
     #[serde(default = "default_buffer")]
     pub(super) buffer: Size,
+    pub(super) reserve: Option<Size>,
     #[serde(default = "default_days")]
     pub(super) service_days: u64,
     pub(super) cluster: ClusterAccess,

@@ -205,6 +205,20 @@ impl Store {
         result
     }
 
+    /// Fails if the disk has less free space than `reserves` times the reserve.
+    pub(super) fn require_room(&self, reserves: u64) -> anyhow::Result<()> {
+        let Some(reserve) = self.settings.reserve else { return Ok(()) };
+        let disk = rustix::fs::statvfs(&self.settings.dir)?;
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        anyhow::ensure!(
+            free >= reserve.0.saturating_mul(reserves),
+            "only {} MiB are free, and it fetches nothing below {} MiB; enlarge the disk, or move the archive to a remote",
+            free >> 20,
+            reserve.0 >> 20
+        );
+        Ok(())
+    }
+
     /// Returns the time since it had everything. After a start, its newest record tells that.
     fn behind_s(&self) -> u64 {
         if let Some(at) = *lock(&self.caught_up_at) {

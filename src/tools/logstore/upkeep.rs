@@ -61,6 +61,7 @@ impl Store {
             if clock::now() < due {
                 continue;
             }
+            drop(self.note("its disk", self.require_room(2)));
             let hour = (now().0 / 3_600_000, self.open_day());
             let policy = (clock::now() >= policy_due).then(|| self.note("policy", self.policy(None)));
             if probed != Some(hour) {

@@ -108,7 +108,7 @@ impl Spares<'_> {
         let (certificate, pair) = match in_use.or(spare) {
             Some(found) => found,
             None => {
-                let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+                let pair = KeyPair::generate()?;
                 let validity = Validity::starting(clock::unix_s() as i64, spread(VALID_DAYS * 86_400, id));
                 self.note(format!("node {id} keeps its key to itself, so {} is a spare", key_path.display()));
                 (self.authority.reissue(current, &pair.subject_public_key_info(), validity)?, pair)

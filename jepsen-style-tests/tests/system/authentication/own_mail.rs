@@ -1,7 +1,7 @@
 //! Notices, invitations and login links are signed, and the tools say when they are not.
 
 use jepsen_style_tests::panel::{PATIENCE, Panel, Request};
-use jepsen_style_tests::tools::{files_contain, secret, signal, wait_for};
+use jepsen_style_tests::tools::{files_contain, secret, wait_for};
 use serde_json::{Value, json};
 
 use super::{Dkimpy, OURS, arrived, said, send};
@@ -32,7 +32,7 @@ fn each_kind_of_our_own_mail_is_signed_once_dns_has_the_key() {
     let dir = tempfile::tempdir().unwrap();
     let key_file = |id: u64| dir.path().join(format!("{id}.key"));
     (1..=3).for_each(|id| secret(&key_file(id), &"5a".repeat(32)));
-    let panel = Panel::start_with(&|id, text| {
+    let mut panel = Panel::start_with(&|id, text| {
         let text = text.replace("sender = \"panel@people.example", &format!("sender = \"panel@{OURS}"));
         let text = text.replace("[delivery]\n", "[delivery]\npublic_addresses = [\"192.0.2.11\"]\n");
         format!("{text}\n[authentication]\ndomain = \"{OURS}\"\nkey_file = {:?}\n", key_file(id))
@@ -83,7 +83,8 @@ fn each_kind_of_our_own_mail_is_signed_once_dns_has_the_key() {
     assert!(after.contains("passes for 192.0.2.11"), "{after}");
 
     secret(&key_file(2), &"77".repeat(32));
-    assert!(signal("HUP", panel.nodes.pid(2).unwrap()));
+    panel.nodes.kill(2);
+    panel.nodes.start(2);
     wait_unsigned(&panel, 1, "key_file lacks the key");
 
     // A successor waits for its hour, unless the active key is revoked.

@@ -108,12 +108,15 @@ fn p5_the_right_to_the_first_list_ends_with_the_first_message() {
     north.api.put(&delivered, json!({ "addresses": ["it", "ceo"] })).assert_ok();
     try_list(&quiet).assert_ok();
 
-    // A node that crashed may have taken mail, and lost its count. Times are compared in seconds.
+    // An orderly restart loses no count, but a crash may. Times are compared in seconds.
     std::thread::sleep(Duration::from_secs(1));
-    panel.nodes.kill(3);
+    panel.nodes.stop(2);
     wait_for("the refusal", PATIENCE, || try_list(&quiet).body.contains("cannot tell whether"));
-    panel.nodes.start(3);
-    wait_for("the end of the right", PATIENCE, || try_list(&quiet).status == 403);
+    panel.nodes.start(2);
+    wait_for("the right", PATIENCE, || try_list(&quiet).status == 200);
+    panel.nodes.kill(2);
+    panel.nodes.start(2);
+    wait_for("the end of the right", PATIENCE, || try_list(&quiet).body.contains("only without its aliases"));
 }
 
 #[test]

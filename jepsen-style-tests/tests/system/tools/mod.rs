@@ -12,5 +12,6 @@ mod service;
 mod setups;
 mod status;
 mod unit;
+mod upgrade;
 
 pub(crate) use crate::common::tools::*;

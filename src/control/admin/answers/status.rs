@@ -51,6 +51,9 @@ pub struct Status {
     /// The cluster's feature level; 0 from a node that knows no levels.
     #[serde(default)]
     pub feature_level: u8,
+    /// True between `upgrade hold` and `upgrade finish`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub level_held: bool,
     /// The members, ordered by id.
     pub nodes: Vec<Node>,
     /// Faults that an operator must mend. Each fails `status --check`.
@@ -262,6 +265,7 @@ impl From<&ClusterStatus> for Status {
             no_route: status.is_blank && !status.is_stale,
             no_panel: status.lacks_panel,
             feature_level: status.feature_level,
+            level_held: status.level_held,
             nodes: status.members.iter().map(Node::from).collect(),
             problems: status.problems.clone(),
             stranded: status.stranded.clone(),

@@ -146,6 +146,7 @@ fn the_status_keeps_its_json() {
         is_blank: false,
         lacks_panel: false,
         feature_level: 12,
+        level_held: false,
         members: vec![reporting_member().0],
         problems: Vec::new(),
         stranded: Vec::new(),

@@ -31,6 +31,8 @@ pub(in crate::admin) fn text(operations: &Operations) -> String {
     }
     let help = "Whether the cluster was restored, and waits for `restore --finish`.";
     out.one("restore_unfinished", help, queue.may_lack_changes().into());
+    let help = "Whether the feature level waits for `upgrade finish`.";
+    out.one("feature_level_held", help, crate::operations::upgrade_hold::is_held(&queue).into());
     let help = "Recipients that their server has rejected, and whose mail is kept.";
     out.one("rejected_recipients", help, queue.rejected().usage(None).items);
     let is_operators = |domain: &str| {

@@ -25,6 +25,9 @@ pub struct ClusterFacts {
     pub level: u8,
     /// The tags that all nodes know.
     pub tags: Tags,
+    /// True if one of them knows of a hold on the feature level.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub level_held: bool,
     /// The versions that the nodes run.
     pub versions: BTreeSet<String>,
     /// The nodes that do not answer.
@@ -69,6 +72,7 @@ impl ClusterFacts {
         let mut facts = ClusterFacts {
             level: all().map(|status| status.level).min().unwrap_or(0),
             tags: all().map(|status| status.tags).reduce(|a, b| &a & &b).unwrap_or_default(),
+            level_held: all().any(|status| status.level_held),
             ..ClusterFacts::default()
         };
         facts.add_health(&members);

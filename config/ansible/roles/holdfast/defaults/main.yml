@@ -31,6 +31,9 @@ holdfast_firewall: ""
 # Starts empty nodes that wait for `holdfast restore`, and leaves out stores, fleet and checks.
 holdfast_restore: false
 
+# Ends the hold on the feature level once all nodes are upgraded and checked. False keeps the way back open.
+holdfast_finish_upgrade: true
+
 # Ends the run with `doctor`, `status --check` and a message through each node.
 holdfast_verify: true
 # Sends those messages, to the postmaster in the settings.
@@ -41,6 +44,11 @@ holdfast_connect_from: localhost
 # Hosts in the group holdfast_stores need holdfast_datacenter, holdfast_superuser_keys, holdfast_backup_key and
 # holdfast_alerts, which is an email_config of Alertmanager.
 holdfast_store_name: "store-{{ holdfast_name | lower }}"
+# The URL of an outside watcher, which gets a POST each minute while monitoring works. Give each store its own.
+holdfast_heartbeat: ""
+# An rclone remote for copies of the backups, and the rclone.conf on the controller that describes it.
+holdfast_backup_remote: ""
+holdfast_backup_rclone_conf: ""
 # Further settings of logs.toml.
 holdfast_store_settings: {}
 # Further files for /etc/holdfast-logs, such as rclone.conf, as NAME: PATH on the controller.

@@ -79,14 +79,14 @@ def store_identities(clusters: Table, own: str, name: str) -> list[dict[str, Any
     ]
 
 
-def store_copies(clusters: Table, own: str, name: str, backup_key: str, more: Table) -> list[dict[str, str]]:
+def store_copies(clusters: Table, own: str, name: str, for_backup: Table, more: Table) -> list[dict[str, str]]:
     """Lists the controller's files for a store. Each is open only to root and its `group`."""
     pki = {it: f"{cluster['directory']}/pki" for it, cluster in clusters.items()}
     files = [
         (clusters[own]["config"], f"{BACKUP}/node.toml", "root"),
         (f"{pki[own]}/ca.crt", f"{BACKUP}/pki/ca.crt", "root"),
         (f"{pki[own]}/operator-backup.pem", f"{BACKUP}/pki/operator.pem", "root"),
-        (backup_key, f"{BACKUP}/backup.key", "root"),
+        *((source, f"{BACKUP}/{file}", "root") for file, source in for_backup.items() if source),
         *((source, f"{LOGS}/{file}", "holdfast-logs") for file, source in more.items()),
     ]
     for it, cluster in clusters.items():
@@ -112,7 +112,8 @@ def store_settings(clusters: Table, own: str, keys: Sequence[str], more: Table) 
         return {"config": f"{name}/node.toml", "identity": f"{name}/pki/operator.pem"}
 
     others = [access(name) for name in clusters if name != own]
-    return {"dir": "/var/lib/holdfast-logs", "superuser_keys": keys, "cluster": access(own), "other": others, **more}
+    disk = {"dir": "/var/lib/holdfast-logs", "reserve": "2GiB"}
+    return {**disk, "superuser_keys": keys, "cluster": access(own), "other": others, **more}
 
 
 def prometheus_settings(clusters: Table) -> dict[str, Any]:
@@ -129,28 +130,46 @@ def prometheus_settings(clusters: Table) -> dict[str, Any]:
             "static_configs": [{"targets": targets, "labels": {"job": "holdfast", "cluster": name}}],
         }
 
+    alertmanager = {"static_configs": [{"targets": ["127.0.0.1:9093"]}]}
+    jobs = [job(name, cluster) for name, cluster in clusters.items()]
     return {
         "global": {"scrape_interval": "15s", "evaluation_interval": "15s"},
-        "rule_files": ["/usr/share/holdfast/alerts.yml"],
-        "alerting": {"alertmanagers": [{"static_configs": [{"targets": ["127.0.0.1:9093"]}]}]},
-        "scrape_configs": [job(name, cluster) for name, cluster in clusters.items()],
+        "rule_files": ["/usr/share/holdfast/alerts.yml", f"{PROMETHEUS}/heartbeat.yml"],
+        "alerting": {"alertmanagers": [alertmanager]},
+        "scrape_configs": [*jobs, {"job_name": "alertmanager", **alertmanager}],
     }
 
 
-def alertmanager_settings(mail: Table, hello: str) -> dict[str, Any]:
-    # In a group with an earlier one, a test alert would wait five minutes.
-    test = {"matchers": ['alertname="HoldfastTest"'], "group_by": ["..."], "group_wait": "1s"}
-    return {
-        "route": {"receiver": "operators", "group_by": ["alertname", "cluster"], "group_wait": "10s", "routes": [test]},
-        "receivers": [{"name": "operators", "email_configs": [{"hello": hello, "send_resolved": True, **mail}]}],
-    }
+def heartbeat_rules(url: str) -> dict[str, Any]:
+    """Returns a rule that fires only while Prometheus stores new samples and no alert's mail fails."""
+    is_storing = 'time() - max(timestamp(up{job="holdfast"})) < 60'
+    # Unlike the count of failed notifications, this one grows before Alertmanager gives up.
+    mail_fails = 'increase(alertmanager_notification_requests_failed_total{integration="email"}[10m]) > 2'
+    rule = {"alert": "HoldfastHeartbeat", "expr": f"{is_storing} unless on () {mail_fails}"}
+    return {"groups": [{"name": "heartbeat", "rules": [rule]}] if url else []}
 
 
-def alerts_sent(metrics: str) -> int:
-    """Counts the mails that Alertmanager has handed off since its start."""
+def alertmanager_settings(mail: Table, hello: str, heartbeat: str) -> dict[str, Any]:
+    routes: list[Table] = [
+        # In a group with an earlier one, a test alert would wait five minutes.
+        {"matchers": ['alertname="HoldfastTest"'], "group_by": ["..."], "group_wait": "1s"},
+        # By default, a page that is still open would hide a new outage for four hours.
+        {"matchers": ['severity="page"'], "group_interval": "1m", "repeat_interval": "5m"},
+    ]
+    receivers = [{"name": "operators", "email_configs": [{"hello": hello, "send_resolved": True, **mail}]}]
+    if heartbeat:
+        pace = {"group_wait": "1s", "group_interval": "30s", "repeat_interval": "45s"}
+        routes.append({"matchers": ['alertname="HoldfastHeartbeat"'], "receiver": "watcher", **pace})
+        receivers.append({"name": "watcher", "webhook_configs": [{"url": heartbeat, "send_resolved": False}]})
+    route = {"receiver": "operators", "group_by": ["alertname", "cluster"], "group_wait": "10s", "routes": routes}
+    return {"route": route, "receivers": receivers}
+
+
+def alerts_sent(metrics: str, integration: str = "email") -> int:
+    """Counts the mails, or other notifications, that Alertmanager has handed off since its start."""
 
     def total(name: str) -> float:
-        lines = [line for line in metrics.splitlines() if line.startswith(f"{name}{{") and '"email"' in line]
+        lines = [line for line in metrics.splitlines() if line.startswith(f"{name}{{") and f'"{integration}"' in line]
         return sum(float(line.split()[-1]) for line in lines)
 
     tried = total("alertmanager_notification_requests_total")
@@ -163,6 +182,7 @@ class FilterModule:
             alertmanager_settings,
             alerts_sent,
             directories,
+            heartbeat_rules,
             own_smtp_address,
             prometheus_settings,
             public_ports,

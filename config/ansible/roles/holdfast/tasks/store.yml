@@ -24,7 +24,8 @@
     data_dir: /var/lib/holdfast
     digests: {}
     packages: >-
-      {{ ['age', 'prometheus', 'prometheus-alertmanager', 'zstd'] + (['rclone'] if 'rclone.conf' in holdfast_store_files else []) }}
+      {{ ['age', 'prometheus', 'prometheus-alertmanager', 'zstd']
+        + (['rclone'] if 'rclone.conf' in holdfast_store_files or holdfast_backup_remote else []) }}
   register: holdfast_found
 
 - name: Install the packages that the store needs

@@ -3,7 +3,9 @@
   ansible.builtin.set_fact:
     holdfast_copies: >-
       {{ holdfast_clusters
-        | holdfast_store_copies(holdfast_name, holdfast_store_name, holdfast_backup_key, holdfast_store_files) }}
+        | holdfast_store_copies(holdfast_name, holdfast_store_name, holdfast_backup_files, holdfast_store_files) }}
+  vars:
+    holdfast_backup_files: {backup.key: "{{ holdfast_backup_key }}", rclone.conf: "{{ holdfast_backup_rclone_conf }}"}
 
 - name: Create their directories
   ansible.builtin.file:
@@ -39,17 +41,25 @@
       text: >-
         {{ holdfast_clusters
           | holdfast_store_settings(holdfast_name, holdfast_superuser_keys, holdfast_store_settings) | holdfast_toml }}
+    - path: /etc/holdfast-backup/environment
+      group: root
+      text: |
+        {{ 'HOLDFAST_BACKUP_COPY_TO=' ~ holdfast_backup_remote | quote if holdfast_backup_remote else '' }}
+    - path: /etc/prometheus/holdfast/heartbeat.yml
+      group: prometheus
+      text: "{{ holdfast_heartbeat | holdfast_heartbeat_rules | to_nice_yaml }}"
     - path: /etc/prometheus/holdfast/prometheus.yml
       group: prometheus
       text: "{{ holdfast_clusters | holdfast_prometheus_settings | to_nice_yaml }}"
     - path: /etc/prometheus/holdfast/alertmanager.yml
       group: prometheus
-      text: "{{ holdfast_alerts | holdfast_alertmanager_settings(inventory_hostname) | to_nice_yaml }}"
-    # Metrics name customers' domains, and neither program has a login.
+      text: "{{ holdfast_alerts | holdfast_alertmanager_settings(inventory_hostname, holdfast_heartbeat) | to_nice_yaml }}"
+    # Metrics name customers' domains, and neither program has a login. They must fit into the log store's reserve.
     - path: /etc/default/prometheus
       group: prometheus
       text: |
-        ARGS="--config.file=/etc/prometheus/holdfast/prometheus.yml --web.listen-address=127.0.0.1:9090"
+        ARGS="--config.file=/etc/prometheus/holdfast/prometheus.yml --web.listen-address=127.0.0.1:9090 \
+        --storage.tsdb.retention.time=15d --storage.tsdb.retention.size=1GB"
     - path: /etc/default/prometheus-alertmanager
       group: prometheus
       text: |

@@ -27,6 +27,17 @@
       ansible.builtin.import_tasks: drain.yml
       when: holdfast_plan.action == 'upgrade'
 
+    # A leader from before the hold refuses it. By the last node's drain, the leader is a new one.
+    - name: Keep the way back open
+      ansible.builtin.command:
+        argv: ["{{ holdfast_program }}", upgrade, hold, --config, "{{ holdfast_cluster.config }}"]
+      delegate_to: localhost
+      become: false
+      register: holdfast_held
+      changed_when: holdfast_held.rc == 0
+      failed_when: holdfast_held.rc != 0 and holdfast_held.stderr is not search('has no hold|unrecognized subcommand')
+      when: holdfast_plan.action == 'upgrade'
+
     - name: Install Holdfast
       ansible.builtin.import_tasks: package.yml
       when: holdfast_found.version != holdfast_version.stdout

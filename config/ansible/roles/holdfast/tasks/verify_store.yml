@@ -59,7 +59,7 @@
       retries: "{{ holdfast_retries }}"
       delay: 2
 
-    # All alerts have one receiver, so any mail that leaves from now on proves the way.
+    # All alerts go to one address, so any mail that leaves from now on proves the way.
     - name: Raise a test alert
       ansible.builtin.uri:
         url: http://127.0.0.1:9093/api/v2/alerts
@@ -88,6 +88,26 @@
           ansible.builtin.include_tasks: fail_with_journal.yml
           vars:
             holdfast_failure: The test alert did not leave
+            holdfast_failed_unit: prometheus-alertmanager
+
+    - name: See a heartbeat leave
+      when: holdfast_heartbeat != ''
+      block:
+        - name: Wait until the outside watcher has taken one
+          ansible.builtin.uri:
+            url: http://127.0.0.1:9093/metrics
+            use_proxy: false
+            return_content: true
+          register: holdfast_look
+          until: holdfast_look.content | default('') | holdfast_alerts_sent('webhook') > 0
+          retries: "{{ holdfast_retries }}"
+          delay: 2
+          no_log: true
+      rescue:
+        - name: Say why it has not
+          ansible.builtin.include_tasks: fail_with_journal.yml
+          vars:
+            holdfast_failure: No heartbeat reached the outside watcher
             holdfast_failed_unit: prometheus-alertmanager
 
     # Before version 0.28, Alertmanager counts a mail that is refused after DATA as sent.

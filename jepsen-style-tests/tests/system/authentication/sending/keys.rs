@@ -1,7 +1,10 @@
 //! Signatures hold at any size, and keys change while mail waits.
 
+use std::time::Duration;
+
 use jepsen_style_tests::panel::smarthost::{KEY_FILE, WRAPPING_KEY, letter};
 use jepsen_style_tests::panel::{PATIENCE, Panel};
+use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::tools::{faketime, secret, signal, wait_for};
 
 use super::{ANN, Dkimpy, Sender, arrived, assert_refused, catch_up, said};
@@ -91,21 +94,65 @@ fn keys_rotate_lapse_and_are_revoked_while_mail_waits() {
 }
 
 #[test]
-fn a_node_without_the_wrapping_key_defers_and_says_so() {
-    let panel = Panel::start_smarthost();
+fn keys_move_to_a_new_wrapping_key_and_the_old_one_stays_until_then() {
+    let mut panel = Panel::start_smarthost();
     let Sender { login, .. } = Sender::new(&panel, "acme");
     catch_up(&panel);
-    let send = |id| login.connect(&panel.nodes, id).send_as(ANN, "bob@far.example");
-    let reload_with = |key: &str| {
-        secret(&panel.nodes.dir().join(KEY_FILE), key);
-        assert!(signal("HUP", panel.nodes.pid(2).unwrap()));
+    let new = "77".repeat(32);
+    let both = format!("{new}\n{WRAPPING_KEY}\n");
+    let reload = |panel: &Panel, keys: &str, ids: &[u64]| {
+        secret(&panel.nodes.dir().join(KEY_FILE), keys);
+        assert!(ids.iter().all(|id| signal("HUP", panel.nodes.pid(*id).unwrap())));
     };
-    reload_with(&"77".repeat(32));
-    wait_for("a deferral", PATIENCE, || send(2).is_err_and(|reply| reply.starts_with("451 4.3.5")));
-    wait_for("the status", PATIENCE, || said(&panel, "status").contains("mail that it cannot sign"));
-    send(1).unwrap();
-    reload_with(&format!("{}\n{WRAPPING_KEY}\n", "77".repeat(32)));
-    wait_for("a signature", PATIENCE, || send(2).is_ok());
+    let wait_status = |panel: &Panel, words: &str, is_there: bool| {
+        wait_for(words, PATIENCE, || said(panel, "status").contains(words) == is_there);
+    };
+    let send = |panel: &Panel, id| login.connect(&panel.nodes, id).send_as(ANN, "bob@far.example");
+
+    // A reload that drops the key is refused.
+    reload(&panel, &new, &[2]);
+    wait_status(&panel, "key_file no longer has the key", true);
+    send(&panel, 2).unwrap();
+
+    // A start is not, but the node says so before any mail comes.
+    panel.nodes.kill(2);
+    panel.nodes.start(2);
+    wait_status(&panel, "mail that it cannot sign: [authentication] key_file lacks the key", true);
+    assert_refused(send(&panel, 2), "451 4.3.5");
+
+    // Node 3 lacks the new key, so nothing may be wrapped with it yet.
+    reload(&panel, &both, &[1, 2]);
+    wait_status(&panel, "cannot sign", false);
+    std::thread::sleep(Duration::from_secs(11));
+    (1..=3).for_each(|id| drop(send(&panel, id).unwrap()));
+
+    reload(&panel, &both, &[3]);
+    wait_status(&panel, "differs", false);
+    wait_status(&panel, "earlier wrapping key", false);
+    secret(&panel.nodes.dir().join(KEY_FILE), &new);
+    panel.nodes.kill_all();
+    (1..=3).for_each(|id| panel.nodes.start(id));
+    panel.nodes.wait_accepting();
+    catch_up(&panel);
+    (1..=3).for_each(|id| drop(send(&panel, id).unwrap()));
     panel.nodes.wait_drained(PATIENCE);
     assert!(panel.mails("bob").iter().all(|mail| mail.header.starts_with("DKIM-Signature")));
+}
+
+#[test]
+fn a_restore_tells_of_dkim_keys_that_the_nodes_cannot_open() {
+    let panel = Panel::start_smarthost();
+    Sender::new(&panel, "acme");
+    catch_up(&panel);
+    let file = panel.nodes.dir().join("it.backup").display().to_string();
+    said(&panel, &format!("backup {file}"));
+    let cluster = panel.nodes.status().unwrap()["cluster"].as_str().unwrap().to_string();
+    let empty = Nodes::start_with(|_, text| text);
+    empty.wait_level(panel.nodes.status().unwrap()["feature_level"].as_u64().unwrap());
+    for (option, succeeds) in [("--dry-run", false), ("--yes", true)] {
+        let output = empty.ask(&["restore", &file, option, "--from-cluster", &cluster]);
+        let complaint = String::from_utf8_lossy(&output.stderr);
+        assert!(complaint.contains("DKIM keys need the wrapping key"), "{complaint}");
+        assert_eq!(output.status.success(), succeeds, "{option}");
+    }
 }

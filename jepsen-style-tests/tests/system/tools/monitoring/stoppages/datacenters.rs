@@ -201,7 +201,7 @@ fn a_fleet_shows_a_wrong_wrapping_key_and_a_dead_job_of_another_datacenter() {
     let edit = move |name: &str, id, text: String| {
         smarthost::node_file(&text).replace(KEY_FILE, paths[number(name, id) as usize - 1].to_str().unwrap())
     };
-    let fleet = Fleet::unformed(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
+    let mut fleet = Fleet::unformed(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
     publish(fleet.panel(), &keys(fleet.panel(), "new")[0], "active");
     fleet.panel().nodes.route(PEOPLE, fleet.panel().server.address());
     let acme = fleet.panel().customer("Acme", "acme.example");
@@ -209,23 +209,30 @@ fn a_fleet_shows_a_wrong_wrapping_key_and_a_dead_job_of_another_datacenter() {
     let login = fleet.panel().credential(&acme, json!({}));
 
     fleet.form();
-    let set_key = |id: u64, key: &str| {
-        secret(&files[id as usize + 2], key);
-        assert!(signal("HUP", fleet.nodes("lv").pid(id).unwrap()));
+    // A reload would refuse to drop the right key.
+    let lose_key = |fleet: &mut Fleet, id: u64| {
+        secret(&files[id as usize + 2], &"77".repeat(32));
+        let nodes = fleet.nodes_mut("lv");
+        nodes.stop(id);
+        nodes.start(id);
+        nodes.wait_open(id);
     };
+    [2, 3].into_iter().for_each(|id| lose_key(&mut fleet, id));
     let uptime = fleet.nodes("lv").data(2).join("uptime");
     wait_for("a directory in the file's place", PATIENCE, || {
         std::fs::remove_file(&uptime).and_then(|()| std::fs::create_dir(&uptime)).is_ok()
     });
 
-    [2, 3].into_iter().for_each(|id| set_key(id, &"77".repeat(32)));
     wait_for("both faults", PATIENCE, || fleet.run("lv", "status").matches("cannot sign").count() == 2);
     assert_refused(&fleet, "lv", "node drain 1", "no node can sign mail");
-    set_key(1, &"77".repeat(32));
+    lose_key(&mut fleet, 1);
     wait_said(&fleet, "la", "fleet status", "PROBLEM: lv cannot sign mail");
     assert_refused(&fleet, "la", "upgrade plan", "lv cannot sign mail");
     fleet.panel().api().get("/cluster").assert_text("lv cannot sign mail");
-    (1..=3).for_each(|id| set_key(id, WRAPPING_KEY));
+    for id in 1..=3 {
+        secret(&files[id as usize + 2], WRAPPING_KEY);
+        assert!(signal("HUP", fleet.nodes("lv").pid(id).unwrap()));
+    }
 
     wait_for("the job to be the only fault", PATIENCE, || {
         let status = fleet.run("la", "fleet status");
@@ -239,7 +246,7 @@ fn a_fleet_shows_a_wrong_wrapping_key_and_a_dead_job_of_another_datacenter() {
     fleet.wait_well();
 
     // This comes last, because a refused mail shows in the status for minutes.
-    set_key(1, &"77".repeat(32));
+    lose_key(&mut fleet, 1);
     wait_said(&fleet, "lv", "status", "cannot sign");
     let send = || login.connect(fleet.nodes("lv"), 1).send_as("ann@acme.example", "bob@far.example");
     assert!(send().unwrap_err().contains("451 4.3.5"));
