@@ -35,8 +35,8 @@ use crate::operations::journals::Question;
 const LOADING_S: u64 = 30;
 /// Attempts at a change that accepts any version and keeps losing races.
 const ATTEMPTS_MAX: usize = 32;
-const NO_ALIASES: &str = "You can load this list only without its aliases, unless the domain is new and cannot \
-                          have had mail.";
+const NO_ALIASES: &str = "You can load this list only without its aliases, because it is not a new domain's \
+                          first list, or the domain may have had mail.";
 const MAIL_UNKNOWN: &str = "A part of our service does not answer, so we cannot tell whether this domain has had \
                             mail. Try again later, or load the list without aliases.";
 

@@ -34,6 +34,8 @@ use super::statement::{Gap, GapCause, Time};
 use crate::mail_event::record_end;
 
 const CLOSED: &str = "closed";
+/// Holds the time of the last start that followed a crash, in Unix milliseconds.
+const CRASHED: &str = "crashed";
 /// The file with the ids of the members last seen. It reveals removals across a restart.
 const MEMBERS: &str = "members";
 /// The same for the numbers of the fleet's clusters.
@@ -121,6 +123,13 @@ pub(super) fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
+/// Stores the time of a new crash. Returns that, or else the stored one.
+fn note_crash(path: &Path, new: Option<Time>) -> Option<Time> {
+    let Some(time) = new else { return fs::read_to_string(path).ok()?.parse().ok().map(Time) };
+    drop(create(path).and_then(|file| file.write_all_at(time.0.to_string().as_bytes(), 0)));
+    new
+}
+
 /// Fails unless `bytes` more in `dir` leave a quarter above `reserve_bytes` free.
 pub(super) fn require_room(dir: &Path, bytes: usize, reserve_bytes: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(dir.parent().unwrap_or(dir))?;
@@ -141,8 +150,8 @@ pub(super) struct Files {
     disk_bytes: u64,
     /// These files get one of this many parts of the journal's size.
     pub(super) size_parts: u64,
-    /// True if the last run did not end in an orderly way.
-    pub(super) follows_crash: bool,
+    /// The time of the last start that followed a crash.
+    pub(super) crashed_before: Option<Time>,
     /// Oldest first.
     pub(super) list: VecDeque<JournalFile>,
     /// The last of `list`, while it is appended to.
@@ -172,6 +181,7 @@ impl Files {
         let was_closed = fs::remove_file(dir.join(CLOSED)).is_ok();
         let crashed = list.last().filter(|_| !was_closed);
         let gap = crashed.map(|file| Gap { from: file.whole_until(&keys), to: now, cause: GapCause::Crash });
+        let crashed_before = note_crash(&dir.join(CRASHED), gap.map(|it| it.to));
         if keys.active_key().is_some() {
             list.retain_mut(|file| {
                 let Err(error) = file.change_key(&keys) else { return true };
@@ -191,7 +201,7 @@ impl Files {
             reserve_bytes,
             disk_bytes: disk_bytes.filter(|bytes| *bytes > 0).unwrap_or(u64::MAX),
             size_parts: 1,
-            follows_crash: gap.is_some(),
+            crashed_before,
             list: list.into(),
             open: None,
             unwritten_gaps: gap.into_iter().collect(),

@@ -42,8 +42,6 @@ pub struct Journal {
     pub customers_turn: tokio::sync::Mutex<()>,
     /// Customers' mail that is not in the replicated counts yet.
     tally: Mutex<Tally>,
-    /// The time of this start, if it follows a crash, which may have lost counts.
-    crashed_unix_s: Option<u64>,
     /// Locked before `tally`.
     tally_file: Mutex<TallyFile>,
     /// See [`Ownership::may_save_counts`].
@@ -79,16 +77,16 @@ impl Journal {
             (files, String::new())
         };
         let (tally_file, tally) = TallyFile::open(&data_dir.join("trace"), keys.clone(), reserve_bytes);
-        let parts = [open("trace", 1), open("refusals", REFUSAL_PARTS)];
-        let has_crashed = parts[Part::Messages as usize].0.follows_crash;
         Journal {
             feed: Arc::default(),
-            writer: Mutex::new(Writer { parts, ownership: None }),
+            writer: Mutex::new(Writer {
+                parts: [open("trace", 1), open("refusals", REFUSAL_PARTS)],
+                ownership: None,
+            }),
             new_retention: Mutex::default(),
             searching: Mutex::default(),
             customers_turn: tokio::sync::Mutex::default(),
             tally: Mutex::new(tally),
-            crashed_unix_s: has_crashed.then(clock::unix_s),
             tally_file: Mutex::new(tally_file),
             saves_counts: AtomicBool::new(false),
             shortened_to_s: AtomicU64::new(u64::MAX),
@@ -198,7 +196,10 @@ impl Journal {
     /// True if one of `domains` may have received mail here since then that the replicated counts lack. Blocks.
     pub fn may_have_received(&self, domains: &[String], since_unix_s: u64) -> bool {
         self.flush();
-        self.crashed_unix_s > Some(since_unix_s) || lock(&self.tally).has_received(domains)
+        // A crash loses the newest counts.
+        let crashed_before = lock(&self.writer).parts[Part::Messages as usize].0.crashed_before;
+        crashed_before.is_some_and(|it| it.0 / 1000 >= since_unix_s)
+            || lock(&self.tally).has_received(domains)
     }
 
     /// Returns a part's files as they are now, and their keys. Blocks.

@@ -1,7 +1,5 @@
 //! What a reseller may set up for a customer, and what becomes of that when the customer leaves.
 
-use std::time::Duration;
-
 use jepsen_style_tests::panel::filter::STRANGER;
 use jepsen_style_tests::panel::smarthost::{Login, Submitter};
 use jepsen_style_tests::panel::{Api, Chromium, PATIENCE, Panel};
@@ -108,15 +106,18 @@ fn p5_the_right_to_the_first_list_ends_with_the_first_message() {
     north.api.put(&delivered, json!({ "addresses": ["it", "ceo"] })).assert_ok();
     try_list(&quiet).assert_ok();
 
-    // An orderly restart loses no count, but a crash may. Times are compared in seconds.
-    std::thread::sleep(Duration::from_secs(1));
+    // An orderly restart loses no count, but a crash may.
     panel.nodes.stop(2);
     wait_for("the refusal", PATIENCE, || try_list(&quiet).body.contains("cannot tell whether"));
     panel.nodes.start(2);
     wait_for("the right", PATIENCE, || try_list(&quiet).status == 200);
     panel.nodes.kill(2);
     panel.nodes.start(2);
-    wait_for("the end of the right", PATIENCE, || try_list(&quiet).body.contains("only without its aliases"));
+    let has_ended = || try_list(&quiet).body.contains("only without its aliases");
+    wait_for("the end of the right", PATIENCE, has_ended);
+    panel.nodes.stop(2);
+    panel.nodes.start(2);
+    wait_for("the crash to be remembered", PATIENCE, has_ended);
 }
 
 #[test]
