@@ -158,7 +158,7 @@ pub(super) fn shown_author(start: &[u8]) -> String {
 
 /// Lists the domains of all addresses in the header and in `sender`, each with its parents; `None` if there are too many.
 ///
-/// Forwarders and lists write an address in many fields, and with `=` in place of its `@`.
+/// Forwarders and lists write an address in many fields, and with `=`, `%` or `%40` in place of its `@`.
 pub fn named_domains(start: &[u8], sender: &str) -> Option<BTreeSet<String>> {
     const DOMAINS_MAX: usize = 2000;
     let raw = split(start).0;
@@ -167,11 +167,18 @@ pub fn named_domains(start: &[u8], sender: &str) -> Option<BTreeSet<String>> {
         ["From", "To", "Cc"].into_iter().flat_map(|name| header.values(name)).flat_map(author::addresses);
     let text = format!("{} {sender} {}", String::from_utf8_lossy(raw), Vec::from_iter(parsed).join(" "));
     let mut all = BTreeSet::new();
-    for rest in text.to_lowercase().split(['@', '=']).skip(1) {
+    for rest in text.to_lowercase().replace("%40", "@").split(['@', '=', '%']).skip(1) {
         let domain = rest.split(|c: char| !c.is_alphanumeric() && !".-".contains(c)).next();
         let domain = domain.map(|it| it.trim_end_matches('.')).filter(|it| it.len() < 256);
-        let with_parents = std::iter::successors(domain, |it| Some(it.split_once('.')?.1));
-        all.extend(with_parents.filter(|it| it.contains('.')).map(String::from));
+        // A list may append its own number, as in `pat=clinic.example-123@`.
+        let shortened = domain.and_then(|it| {
+            let top = it.rfind('.')?;
+            Some(&it[..top + it[top..].find('-')?])
+        });
+        for domain in [domain, shortened] {
+            let with_parents = std::iter::successors(domain, |it| Some(it.split_once('.')?.1));
+            all.extend(with_parents.filter(|it| it.contains('.')).map(String::from));
+        }
         if all.len() > DOMAINS_MAX {
             return None;
         }
@@ -186,7 +193,9 @@ fn a_domain_is_found_wherever_a_forwarder_writes_it() {
         ("Delivered-To: pat@clinic.example", ""),
         ("Received: by a\r\n for <pat@clinic.example>; today", ""),
         ("To: a@b.example", "SRS0=ab=cd=clinic.example=pat@fwd.example"),
-        ("To: a@b.example", "bounce-pat=clinic.example@list.example"),
+        ("To: a@b.example", "bounce-pat=clinic.example-123@list.example"),
+        ("To: a@b.example", "pat%clinic.example@list.example"),
+        ("List-Unsubscribe: <https://list.example/u?e=pat%40clinic.example>", ""),
     ] {
         let named = named_domains(format!("{field}\r\n\r\npat@body.example").as_bytes(), sender).unwrap();
         assert!(named.contains("clinic.example") && !named.contains("body.example"), "{field} {sender}");
