@@ -263,7 +263,8 @@ impl Facts {
             is_held: queue.route(name).is_some_and(|(_, entry)| entry.route.is_none()),
             is_paused: queue.pause_covering(name).is_some(),
             own_pause_until: if pause::is_running(queue, name) { pause::end(view, name)? } else { None },
-            keeps_rejected: own_route(view, name).is_some_and(|it| it.keep_rejected),
+            keeps_rejected: own_route(view, name).is_some_and(|it| it.keep_rejected)
+                || view.rejected(name).recipients > 0,
             waiting: waiting.recipients,
             is_drained: !name.starts_with(['.', '*']) && view.is_drained(name),
             has_silent_cell: !view.elsewhere().silent_cells.is_empty(),

@@ -386,7 +386,10 @@ impl Caller {
             }
             let ShownSettings(was) = ShownSettings::of(tx, &access.domain);
             let (settings, changes) = self.write_settings(tx, &access, &update.settings)?;
-            let warnings = Vec::from_iter(self.after_partners(tx, &access, &was, &settings.0)?);
+            let mut warnings = Vec::from_iter(self.after_partners(tx, &access, &was, &settings.0)?);
+            if was.keep_rejected && !settings.0.keep_rejected {
+                warnings.push(self.after_keeping_ends(tx, &access)?);
+            }
             acts.extend(changes.iter().map(String::as_str));
             if !acts.is_empty() {
                 // A change of the alias has just written this field.

@@ -14,6 +14,7 @@ use holdfast_tenancy::counts::HOUR_S;
 use holdfast_tenancy::pause::{self, BY_CUSTOMER, HOURS_MAX};
 use holdfast_tenancy::{
     DomainAccess, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, Transaction, last_results,
+    outbox,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -77,6 +78,35 @@ pub struct RejectedResult {
 }
 
 impl Caller {
+    /// Returns the warning of a change after which rejected mail is not kept. The administrators hear of a provider's.
+    pub(super) fn after_keeping_ends(
+        &self,
+        tx: &mut Transaction<'_>,
+        access: &DomainAccess,
+    ) -> ServiceResult<String> {
+        let warning = "From now on, mail that your server rejects is returned and erased at once. Some senders take no notice of that.";
+        if !self.speaks_for_customer() {
+            let DomainAccess { customer, domain } = access;
+            let text = format!(
+                "{} has changed the settings of {}. {warning}\n\n\
+                 If you did not expect that, have us keep such mail again:\n{}/customers/{}/domains/{}/queue\n",
+                self.principal.actor.name,
+                domain.name,
+                self.service.settings().site.url,
+                customer.id,
+                domain.name,
+            );
+            outbox::tell_administrators(
+                tx,
+                customer,
+                &domain.name,
+                "Rejected mail is no longer kept",
+                &text,
+            )?;
+        }
+        Ok(warning.into())
+    }
+
     /// Has rejected mail of a domain delivered again, or returned to its senders.
     pub async fn act_on_rejected(
         &self,

@@ -46,7 +46,7 @@ impl Operations {
         };
         Err(OperationError::Refused(format!(
             "{waiting} for {domain}. Name a mail server that takes the mail, or ask support to return it. \
-             You can return rejected mail yourself, under Waiting mail."
+             The customer's administrator can return rejected mail under Waiting mail."
         )))
     }
 

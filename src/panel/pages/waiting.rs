@@ -213,7 +213,8 @@ async fn deliver_again(cx: Context) -> PageResult {
 }
 
 async fn send_back(cx: Context) -> PageResult {
-    if cx.checked("confirmed") {
+    // Staff and resellers are refused before they confirm.
+    if cx.checked("confirmed") || !cx.caller()?.speaks_for_customer() {
         return act_on_rejected(cx, QuarantineAct::Return, "We are returning").await;
     }
     let (customer, name) = place(&cx);

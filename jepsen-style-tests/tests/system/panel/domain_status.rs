@@ -36,11 +36,11 @@ impl World {
                 .replace("extra_ports = [", &format!("extra_ports = [{port}, "))
         });
         let acme = panel.customer("Acme", "acme.example");
-        let admin = panel.administrator(&acme).browser;
+        let admin = panel.administrator(&acme);
         set(&panel, &acme, &server(&panel), "opportunistic").assert_ok();
         // A wrong verdict then shows as a bounce.
-        panel.api().patch(&acme.domain_path, json!({ "keep_rejected": false })).assert_ok();
-        World { panel, acme, admin, other }
+        panel.key(&admin, &[]).patch(&acme.domain_path, json!({ "keep_rejected": false })).assert_ok();
+        World { panel, acme, admin: admin.browser, other }
     }
 
     fn path(&self, below: &str) -> String {

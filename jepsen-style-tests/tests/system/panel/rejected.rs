@@ -150,7 +150,9 @@ fn p3_rejected_mail_is_listed_with_the_quarantine_and_leaves_only_by_a_decision(
     );
 
     // Each rejection needs a decision of its own, even after the setting is turned off.
-    api.patch(&acme.domain_path, json!({ "keep_rejected": false })).assert_ok();
+    api.patch(&acme.domain_path, json!({ "keep_rejected": false })).assert_ok().assert_text("erased at once");
+    let is_told = || panel.mails(&admin.address).iter().any(|it| it.header.contains("no longer kept"));
+    wait_for("the notice of the staff's change", PATIENCE, is_told);
     let attempts = || panel.server.commands().iter().filter(|it| it.starts_with("RCPT TO:<ann")).count();
     let before = attempts();
     let page = ann.open(&format!("{list}/{again}")).assert_text("Rejected by your server");
