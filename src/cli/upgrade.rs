@@ -10,7 +10,6 @@ use holdfast_control::admin::calls::Call;
 use holdfast_control::admin::client::{Target, reason_of};
 use holdfast_control::admin::fleet::ShowFleet;
 use holdfast_control::admin::node::ShowStatus;
-use holdfast_control::admin::reason::Reason;
 use holdfast_control::admin::upgrade::HoldLevel;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
 use holdfast_core::queue::feature_level::NEWEST;
@@ -131,7 +130,10 @@ pub(super) fn run(command: UpgradeCommand) -> anyhow::Result<ExitCode> {
 
 fn hold(access: &Access, holds: bool) -> anyhow::Result<()> {
     let changed = match access.call(HoldLevel { holds }) {
-        Err(why) if matches!(reason_of(&why), Reason::UnknownVariant { .. }) => anyhow::bail!(
+        Err(why) if reason_of(&why).lacks("upgrade_hold") && !holds => {
+            anyhow::bail!("the leader's version has no hold, so nothing was changed; upgrade all nodes first")
+        }
+        Err(why) if reason_of(&why).lacks("upgrade_hold") => anyhow::bail!(
             "the leader's version has no hold, so nothing was changed. Upgrade all nodes but the last, drain that \
              one, and run this command again before you restart it"
         ),

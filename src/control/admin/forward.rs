@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::api::{Request, RequestError};
 use super::items::{Items, send};
 use super::operation::ActivityEntry;
+use super::reason;
 use crate::customers::Service;
 use crate::operations::Operations;
 use crate::operations::audit_recorder::Scope;
@@ -64,7 +65,7 @@ pub(super) async fn to_primary(
         (Primary::At(number, name), None) => {
             match ask(operations, (number, &name), operator, request, items).await {
                 // This cluster's copy serves a reader who has got nothing yet.
-                Err(OperationError::OutcomeUnknown(_)) => return None,
+                Err(OperationError::OutcomeUnknown(_) | OperationError::NotARequest(_)) => return None,
                 result => result,
             }
         }
@@ -109,9 +110,21 @@ async fn ask(
         ))
     };
     let deadline = clock::after(LEADER_TIMEOUT);
+    let mut has_looked_for_leader = false;
     loop {
         let answer = operations.call_cluster(number, Topic::Admin, &call, ANSWER_TIMEOUT).await;
-        let answer = answer.map_err(|why| unknown(why.to_string()))?;
+        let answer = match answer.map_err(|why| why.to_string()) {
+            Ok(answer) => answer,
+            Err(why) => match reason::unread_call(&why) {
+                // An older node cannot say that it no longer leads, as after its drain.
+                Some(_) if !std::mem::replace(&mut has_looked_for_leader, true) => {
+                    operations.fleet().refresh(number).await;
+                    continue;
+                }
+                Some(unread) => return Err(unread),
+                None => return Err(unknown(why)),
+            },
+        };
         let error: Option<RequestError> = answer.head().map_err(unknown)?;
         if error.as_ref().is_some_and(|error| error.not_leader) && clock::now() < deadline {
             tokio::time::sleep(RETRY_PAUSE).await;

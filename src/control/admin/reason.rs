@@ -34,6 +34,12 @@ pub enum Reason {
     Other,
 }
 
+/// Returns the failure of a request that another cluster could not read, and so has not carried out.
+pub(super) fn unread_call(why: &str) -> Option<OperationError> {
+    why.strip_prefix("the two clusters run different versions: ")
+        .map(|words| OperationError::NotARequest(words.into()))
+}
+
 impl Reason {
     /// True if the node's version lacks the request with this name.
     pub fn lacks(&self, request: &str) -> bool {

@@ -44,7 +44,7 @@ pub enum OperationError {
     /// The named features need a higher feature level than the cluster has.
     #[error(
         "{0} need a version that not every node of the cluster runs yet: upgrade the others first, \
-         and wait some seconds"
+         and wait some seconds. After `upgrade hold`, they also wait for `upgrade finish`"
     )]
     LevelTooLow(&'static str),
     /// No leader took the proposal.

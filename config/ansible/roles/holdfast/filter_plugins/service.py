@@ -141,10 +141,11 @@ def prometheus_settings(clusters: Table) -> dict[str, Any]:
 
 
 def heartbeat_rules(url: str) -> dict[str, Any]:
-    """Returns a rule that fires only while Prometheus stores new samples and no alert's mail fails."""
+    """Returns a rule that fires only while Prometheus stores new samples and alerts' mail can leave."""
     is_storing = 'time() - max(timestamp(up{job="holdfast"})) < 60'
-    # Unlike the count of failed notifications, this one grows before Alertmanager gives up.
-    mail_fails = 'increase(alertmanager_notification_requests_failed_total{integration="email"}[10m]) > 2'
+    # Unlike the count of failed notifications, these grow before Alertmanager gives up.
+    rate = 'rate(alertmanager_notification_requests_%s{integration="email"}[3m])'
+    mail_fails = f"{rate % 'failed_total'} / {rate % 'total'} > 0.99"
     rule = {"alert": "HoldfastHeartbeat", "expr": f"{is_storing} unless on () {mail_fails}"}
     return {"groups": [{"name": "heartbeat", "rules": [rule]}] if url else []}
 
