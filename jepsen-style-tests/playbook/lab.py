@@ -169,7 +169,7 @@ class Watcher(http.server.BaseHTTPRequestHandler):
 
 
 class World:
-    """Knot, which answers for every name; pebble; a watcher of heartbeats; and one mail server for all other domains."""
+    """Knot, which answers for every name; pebble; a watcher of heartbeats; and one mail server for other domains."""
 
     def __init__(self, work):
         self.work, self.records, self.pebble = work, {}, None
