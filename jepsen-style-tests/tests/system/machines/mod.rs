@@ -1,5 +1,6 @@
 //! Machines come, move and go: formation, `cluster update` and `node new`.
 
+mod cloud;
 mod replacement;
 
 use std::os::unix::fs::PermissionsExt;
