@@ -31,8 +31,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Pause after a failed update.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Age up to which a listing goes to another cluster's server. It is less than a cluster needs to count as silent.
-const HEIR_AGE_MAX: Duration = Duration::from_secs(3);
+/// Age up to which a listing may overwrite another cluster's. It is less than a cluster needs to count as silent.
+const LISTING_AGE_MAX: Duration = Duration::from_secs(3);
 
 /// What is to be published, and how.
 #[derive(Clone, PartialEq)]
@@ -68,7 +68,10 @@ impl Operations {
                 self.steering.state().server = None;
                 continue;
             };
-            if last.as_ref().is_some_and(|(sent, due)| *sent == wanted && clock::now() < *due) {
+            // After a cut, the heir may have written newer records than those of a listing that stands still.
+            let is_fresh = self.steering.state().has_advanced_within(LISTING_AGE_MAX);
+            if last.as_ref().is_some_and(|(sent, due)| *sent == wanted && (clock::now() < *due || !is_fresh))
+            {
                 continue;
             }
             let address = wanted.settings.address();
@@ -114,7 +117,7 @@ impl Operations {
 
     /// Waits until `server` must get no update from here. One that hung would bring old records later.
     async fn until_disinherited(&self, server: SocketAddr, table: &FleetTable) {
-        let is_fresh = || self.steering.state().has_advanced_within(HEIR_AGE_MAX);
+        let is_fresh = || self.steering.state().has_advanced_within(LISTING_AGE_MAX);
         while is_fresh() && self.inherited_servers(table).contains(&server) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
