@@ -71,7 +71,7 @@ def example_body(operation, domain):
 
 def needs_outage(operation):
     """True if only a customer's own key can call it, or only for waiting or rejected mail."""
-    return "/queue/{message}" in operation.path or operation.path.endswith(("/login-links", "{item}/return"))
+    return "/queue/{message}" in operation.path or operation.path.endswith(("/login-links", "/return"))
 
 
 def order(operation):
