@@ -137,6 +137,8 @@ admin | "fleet","action":"close","name":"la","dry_run":false | fleet drain la wi
 admin | "fleet","action":"take_over","name":"la","force":true,"dry_run":false | fleet take-over la --force
 admin | "fleet","action":"remove","name":"la","dry_run":false | fleet remove la
 admin | "fleet","action":"set","alone_after":"never" | fleet set --alone-after never
+admin | "upgrade_hold","holds":true | upgrade hold
+admin | "upgrade_hold","holds":false | upgrade finish
 admin | "backup","action":"take","allows_stale":false | backup
 admin | "backup","action":"confirm","taken_unix_ms":0 |
 admin | "backup","action":"check","backup":DIGEST,"tags":[] |
