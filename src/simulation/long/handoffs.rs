@@ -268,8 +268,11 @@ fn p4_the_end_of_a_chunk_takes_a_permit_of_its_own() {
     schedule(14, |world| {
         let mut met = 0;
         for _ in 0..16 {
-            let narrow =
-                |world: &World, _, _| sites::addresses().for_each(|host| world.net.narrow(host, WINDOW));
+            let narrow = |world: &World, _, _| {
+                for id in 1..=NODES {
+                    sites::addresses().for_each(|site| world.net.narrow(relay::address(id), site, WINDOW));
+                }
+            };
             if let Some(Past { message, leader: old, entry, third }) =
                 past_dot(world, &[Saying::Unread], narrow)?
             {

@@ -81,9 +81,9 @@ impl Net {
         self.world().cut.insert((from, to));
     }
 
-    /// So many octets may be on their way to a host on each of its connections, or wait there to be read.
-    pub fn narrow(&self, host: IpAddr, window: usize) {
-        self.world().windows.insert(host, window);
+    /// So many octets may be on their way from one host to another, or unread there, on each connection.
+    pub fn narrow(&self, from: IpAddr, to: IpAddr, window: usize) {
+        self.world().windows.insert((from, to), window);
     }
 
     /// New connections from one host to another are refused at once, as by a packet filter that rejects.

@@ -105,8 +105,8 @@ struct World {
     small_only: BTreeSet<(IpAddr, IpAddr)>,
     /// The bytes per second of narrow links, and when each is free again.
     rates: BTreeMap<(IpAddr, IpAddr), (u64, Duration)>,
-    /// Hosts that hold less than others of what they have not read.
-    windows: BTreeMap<IpAddr, usize>,
+    /// Links whose connections hold fewer unread octets than others.
+    windows: BTreeMap<(IpAddr, IpAddr), usize>,
     /// Hosts without power.
     dark: BTreeSet<IpAddr>,
     doors: BTreeMap<SocketAddr, Door>,
@@ -481,7 +481,7 @@ impl AsyncWrite for Stream {
         let Some(connection) = world.connections.get(&self.id) else { return Poll::Ready(Err(reset())) };
         let from = connection.ends[self.end].ip();
         let to = connection.ends[1 - self.end].ip();
-        let window = world.windows.get(&to).copied().unwrap_or(WINDOW);
+        let window = world.windows.get(&(from, to)).copied().unwrap_or(WINDOW);
         let Some(connection) = world.connections.get_mut(&self.id) else { return Poll::Ready(Err(reset())) };
         let pipe = &mut connection.pipes[1 - self.end];
         if pipe.reset {

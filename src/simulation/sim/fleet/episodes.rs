@@ -325,8 +325,9 @@ fn hang_disks(world: &mut World, place: u64, heir: u64) -> Result<(), String> {
 
 /// Sends `place`, which is far from its keepers, more mail than its link carries. Half of that must wait.
 fn overload_link(world: &mut World, place: u64) -> Result<(), String> {
-    let keepers = nodes_of((place + 1) % 3).chain(nodes_of((place + 2) % 3));
-    keepers.for_each(|id| world.net.narrow(relay::address(id), 1 << 10));
+    for keeper in nodes_of((place + 1) % 3).chain(nodes_of((place + 2) % 3)) {
+        nodes_of(place).for_each(|id| world.net.narrow(relay::address(id), relay::address(keeper), 1 << 10));
+    }
     let mut numbers = Vec::new();
     for turn in 0..150 {
         let node = place * relay::NODES + 1 + turn % relay::NODES;
