@@ -88,10 +88,10 @@ impl Caller {
         if !self.speaks_for_customer() {
             let DomainAccess { customer, domain } = access;
             let text = format!(
-                "{} has changed the settings of {}. {warning}\n\n\
+                "The settings of {} were changed by {}. {warning}\n\n\
                  If you did not expect that, have us keep such mail again:\n{}/customers/{}/domains/{}/queue\n",
-                self.principal.actor.name,
                 domain.name,
+                self.principal.actor.name,
                 self.service.settings().site.url,
                 customer.id,
                 domain.name,

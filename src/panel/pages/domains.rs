@@ -261,7 +261,13 @@ async fn save(cx: Context) -> PageResult {
     let mailbox_login = Some(cx.checked("mailbox_login"));
     let update = DomainUpdate { mailbox_login, locked_down: None, settings: posted_settings(&cx) };
     match cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await {
-        Ok(_) => return Reply::redirect(below(&cx, "/settings")).notice("The settings are saved.").ok(),
+        Ok(saved) => {
+            let reply = Reply::redirect(below(&cx, "/settings"));
+            return match saved.value.warnings.join(" ").as_str() {
+                "" => reply.notice("The settings are saved.").ok(),
+                warnings => reply.warning(format!("The settings are saved. {warnings}")).ok(),
+            };
+        }
         Err(error) => cx.reject(error)?,
     }
     settings(cx).await

@@ -253,6 +253,8 @@ fn a_release_that_the_server_rejects_is_kept_and_its_page_says_so() {
     let admin = panel.administrator(&acme).browser;
     admin.submit(admin.open(&format!("{}/queue", acme.domain_path)).form("Keep rejected mail")).assert_ok();
     assert_eq!(panel.api().get(&acme.domain_path).json()["keep_rejected"], true);
+    let form = admin.open(&format!("{}/settings", acme.domain_path)).form("Save");
+    admin.submit(form.set("keep_rejected", "false")).assert_text("erased at once");
 }
 
 #[test]
