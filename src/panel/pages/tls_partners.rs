@@ -91,6 +91,11 @@ fn review(
     let body = html! {
         (ui::warnings(removal.as_slice()))
         @for partner in partners { (ui::card(&partner.domain, ui::facts(vec![("Mail from them", incoming(partner)), ("Mail to them", outgoing(partner))]))) }
+        @if !partners.is_empty() {
+            (ui::card("Bounces", html! {
+                p { "A bounce does not say who sent it, and may quote your mail. So every bounce must arrive encrypted, whoever sends it. You get none from the few servers that cannot encrypt." }
+            }))
+        }
         @if !unchecked.is_empty() {
             (ui::callout(Tone::Warn, html! { "We check " (PREVIEWED_MAX) " partners at a time. These are saved unchecked: " (unchecked.join(", ")) "." }))
         }

@@ -45,6 +45,13 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
             let text = format!("<{}>: Your domain is a TLS partner; use STARTTLS", address_for_log(mailbox));
             Reply::new(451, "4.7.10", &text)
         }
+        // Cause: The recipient's domain has TLS partners, and the bounce may be theirs. Remedy: Turn on
+        // STARTTLS in the client, which tries again.
+        RejectReason::BounceUnencrypted => {
+            let text =
+                format!("<{}>: Bounces to this domain need TLS; use STARTTLS", address_for_log(mailbox));
+            Reply::new(451, "4.7.10", &text)
+        }
         // Cause: The route greylists, and the client is new. Remedy: The client retries. If that
         // keeps failing, add its address to `[smtp] exempt_networks`.
         RejectReason::Greylisted => Reply::new(

@@ -29,6 +29,8 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     let own = panel.key(&admin, &[]);
     own.on(1).get(&acme.path).assert_ok();
     panel.stranger(1).send_as(LAB, ANN).unwrap();
+    let bounce = "From: MAILER-DAEMON@hoster.example\r\nSubject: Returned mail\r\n\r\nResults\r\n";
+    panel.stranger(1).send("", ANN, bounce).unwrap();
     let log = format!("{}/logs", acme.path);
     wait_for("the log", PATIENCE, || own.get(&log).body.contains(LAB));
 
@@ -37,16 +39,21 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     let page = browser.open(&format!("{}/tls-partners", acme.domain_path));
     browser.submit(page.form("Review").set("tls_partners", "lab")).assert_text("is no domain");
     let review = browser.submit(page.form("Review").set("tls_partners", "@Lab.Example\r\n"));
-    assert_has(&review.text(), &["1 came unencrypted", LAB, "We got no encrypted connection"]);
+    assert_has(
+        &review.text(),
+        &["1 came unencrypted", LAB, "We got no encrypted connection", "every bounce"],
+    );
     assert_eq!(own.get(&acme.domain_path).json()["tls_partners"], json!([]));
     browser.submit(review.form("Require TLS")).assert_text("The partners are saved");
     assert_eq!(own.on(1).get(&acme.domain_path).json()["tls_partners"], json!(["lab.example"]));
 
     for to in [ANN, "postmaster@acme.example"] {
         assert_has(&panel.stranger(1).send_as(LAB, to).unwrap_err(), &["451 4.7.10"]);
+        assert_has(&panel.stranger(1).send("", to, bounce).unwrap_err(), &["451 4.7.10", "Bounces"]);
     }
     panel.stranger(1).send_as("a@biolab.example", ANN).unwrap();
     let mut encrypted = Submitter(Client::connect_encrypted(1, &panel.nodes.smtp(1)).unwrap());
+    encrypted.send("", ANN, bounce).unwrap();
     let incoming = encrypted.send_as(LAB, ANN).unwrap();
 
     let mut client = panel.credential(&acme, json!({})).connect(&panel.nodes, 1);

@@ -42,10 +42,12 @@ pub(crate) struct ClientPolicy<'a> {
 
 /// Returns the answer of a domain to `sender` if that does not encrypt. A partner's mail must not bounce.
 fn on_plaintext(route: &DomainSettings, sender: &ReversePath) -> Option<RejectReason> {
-    let partner = sender.0.as_ref().and_then(|it| route.tls_partners.covering(it.domain()));
-    partner
-        .map(|_| RejectReason::PartnerUnencrypted)
-        .or(route.require_sender_tls.then_some(RejectReason::Unencrypted))
+    let partners = &route.tls_partners;
+    let for_partner = match &sender.0 {
+        Some(sender) => partners.covering(sender.domain()).map(|_| RejectReason::PartnerUnencrypted),
+        None => partners.iter().next().map(|_| RejectReason::BounceUnencrypted),
+    };
+    for_partner.or(route.require_sender_tls.then_some(RejectReason::Unencrypted))
 }
 
 impl ClientPolicy<'_> {
@@ -96,8 +98,9 @@ impl ClientPolicy<'_> {
     ) -> Result<(), RejectReason> {
         let on_plaintext = on_plaintext.filter(|_| self.client.tls.is_none());
         // A partner's rule has no exception, because it protects the content.
-        if matches!(on_plaintext, Some(RejectReason::PartnerUnencrypted)) {
-            return Err(RejectReason::PartnerUnencrypted);
+        if let Some(why @ (RejectReason::PartnerUnencrypted | RejectReason::BounceUnencrypted)) = on_plaintext
+        {
+            return Err(why);
         }
         // A sender that is blocked by mistake must be able to report it (RFC 5321 §4.5.1).
         if mailbox.local().eq_ignore_ascii_case("postmaster") {

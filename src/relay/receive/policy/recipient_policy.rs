@@ -42,6 +42,8 @@ pub enum RejectReason {
     Unencrypted,
     /// 451 4.7.10: the sender is a TLS partner of its domain, and does not encrypt.
     PartnerUnencrypted,
+    /// 451 4.7.10: a bounce is not encrypted, and may come from a TLS partner of its domain.
+    BounceUnencrypted,
     /// 450 4.7.1: the untrusted client must try again later.
     Greylisted,
     /// 451 4.3.0: this node's routes or mailbox lists may be out of date.
@@ -67,6 +69,7 @@ impl RejectReason {
             self,
             RejectReason::Greylisted
                 | RejectReason::PartnerUnencrypted
+                | RejectReason::BounceUnencrypted
                 | RejectReason::RoutesIncomplete
                 | RejectReason::Full
                 | RejectReason::FilterAway
