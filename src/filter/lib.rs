@@ -14,7 +14,7 @@
 //! | `encrypted` | recognises S/MIME and PGP, and RAR archives |
 //! | `reading`, `excerpt` | a stranger's message as plain text; the parts of a large one that are read |
 //! | `html`, `charset` | the words of HTML; from bytes to text |
-//! | `traps` | keeps the mail of spam traps for training |
+//! | `traps`, `named_domains` | keeps the features of spam traps' mail for training; finds customers' addresses in it |
 //! | `upkeep` | the leader carries out decisions, and erases what is too old |
 
 pub mod attachments;
@@ -26,6 +26,7 @@ mod html;
 pub mod impersonation;
 pub mod judge;
 pub mod model;
+pub mod named_domains;
 mod own_checks;
 pub mod policy;
 pub mod reading;

@@ -1,4 +1,7 @@
-//! Keeps the mail of spam traps in `[filter] corpus`, as `spam/traps/NETWORK/HASH.eml`.
+//! Keeps the features of traps' mail in `[filter] corpus`, as `spam/traps/NETWORK/HASH.features`.
+//!
+//! The corpus is not encrypted, and nobody can tell whom a stranger's message mentions. So the
+//! message itself is only in the quarantine.
 //!
 //! Strangers choose this mail, so each client's network has a small share, and a message with the
 //! same words as another replaces it. No session waits for the disk: a copy that finds the writer
@@ -17,16 +20,18 @@ use tokio::sync::Semaphore;
 
 use super::model::choice::id_of;
 use super::model::features::Features;
-use super::rules::examples::{KEPT_S, TRAPS_FOLDER, newest_first};
+use super::rules::examples::{FEATURES_EXTENSION, KEPT_S, TRAPS_FOLDER, newest_first};
 use super::source::Source;
 
-/// The start of a message that is kept. The model reads less.
+/// The start of a message that is read. The model needs less.
 const MESSAGE_BYTES_MAX: usize = 128 << 10;
+/// Largest file. Only a message that was made for it has more features, and is left out.
+const FILE_BYTES_MAX: usize = 32 << 10;
 /// Most messages of one network, and most networks. The newest stay.
 const PER_NETWORK_MAX: usize = 10;
 const NETWORKS_MAX: usize = 2000;
 /// Most bytes of all of them.
-pub const BYTES_MAX: u64 = (MESSAGE_BYTES_MAX * PER_NETWORK_MAX * NETWORKS_MAX) as u64;
+pub const BYTES_MAX: u64 = (FILE_BYTES_MAX * PER_NETWORK_MAX * NETWORKS_MAX) as u64;
 /// Most copies that wait for the disk.
 const WRITES_MAX: usize = 8;
 
@@ -60,6 +65,10 @@ fn write(corpus: &Path, network: &str, source: &Source) -> io::Result<()> {
         }
     }
     message.truncate(MESSAGE_BYTES_MAX);
+    let features = String::from(Features::of(&message));
+    if features.len() > FILE_BYTES_MAX {
+        return Ok(());
+    }
     let folder = folder_in(corpus).join(network);
     if !folder.exists() && fs::read_dir(folder_in(corpus)).map_or(0, Iterator::count) >= NETWORKS_MAX {
         // A tenth goes at once, so that few messages pay for the search.
@@ -68,10 +77,10 @@ fn write(corpus: &Path, network: &str, source: &Source) -> io::Result<()> {
         }
     }
     DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-    let name = hex(&id_of(String::from(Features::of(&message)).as_bytes())[..16]);
+    let name = hex(&id_of(features.as_bytes())[..16]);
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
-    options.open(folder.join(format!("{name}.eml")))?.write_all(&message)?;
+    options.open(folder.join(name).with_extension(FEATURES_EXTENSION))?.write_all(features.as_bytes())?;
     newest_first(&folder).into_iter().skip(PER_NETWORK_MAX).try_for_each(|(oldest, _)| remove(&oldest))
 }
 
@@ -91,7 +100,7 @@ pub fn prune(corpus: &Path, now_unix_s: u64) -> io::Result<()> {
 }
 
 impl Traps {
-    /// Copies a message from `client` in the background.
+    /// Keeps the features of a message from `client` in the background.
     pub fn keep(&self, corpus: &Path, client: IpAddr, source: &Source) {
         let Ok(permit) = self.0.clone().try_acquire_owned() else { return };
         let network = network_of(client).to_string();
@@ -127,4 +136,20 @@ fn neighboring_networks_are_one_source() {
     let of = |client: &str| network_of(client.parse().unwrap()).to_string();
     assert_eq!(["198.51.100.7", "198.51.3.1", "::ffff:198.51.9.9"].map(of), ["198.51.0.0"; 3]);
     assert_eq!(["2001:db8:1::1", "2001:db8:2::1"].map(of), ["2001:db8::"; 2]);
+}
+
+#[test]
+fn a_traps_mail_is_taught_but_cannot_be_read_in_the_corpus() {
+    let corpus = tempfile::tempdir().unwrap();
+    let message = |text: &str| format!("From: a@b.org\r\nCc: pat_at_clinic@mask.org\r\n\r\n{text}");
+    write(corpus.path(), "a", &Source::Whole(message("ferritin").into())).unwrap();
+    let folder = folder_in(corpus.path()).join("a");
+    let stored = fs::read_to_string(&newest_first(&folder)[0].0).unwrap();
+    assert_eq!(stored, String::from(Features::of(message("ferritin").as_bytes())));
+    // An earlier version kept whole messages, and a write can be interrupted.
+    fs::write(folder.join("old.eml"), message("earlier")).unwrap();
+    fs::write(folder.join("empty.features"), "").unwrap();
+    let read = super::rules::examples::read(corpus.path(), holdfast_base::clock::unix_s());
+    let taught = std::collections::BTreeSet::from_iter(read.into_iter().map(|it| it.features));
+    assert_eq!(taught, ["ferritin", "earlier"].map(|it| Features::of(message(it).as_bytes())).into());
 }

@@ -23,6 +23,8 @@ use crate::reading::is_mail;
 
 /// The folder of the traps' mail, below `spam`.
 pub const TRAPS_FOLDER: &str = "traps";
+/// The extension of a file that has only the features of a message.
+pub const FEATURES_EXTENSION: &str = "features";
 /// Age up to which mail is taught.
 pub const KEPT_S: u64 = 90 * 86_400;
 /// Most messages of one folder that a node offers.
@@ -87,12 +89,15 @@ fn origin_of(folder: &Path, is_spam: bool) -> Option<Origin> {
     }
 }
 
-fn read_mail(path: &Path) -> Option<Vec<u8>> {
-    let mut message = Vec::new();
+fn read_features(path: &Path) -> Option<Features> {
+    let mut bytes = Vec::new();
     // Opening a pipe would wait for ever.
     let file = path.is_file().then(|| fs::File::open(path).ok())??;
-    file.take(FILE_BYTES_MAX).read_to_end(&mut message).ok()?;
-    Some(message).filter(|it| is_mail(it))
+    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    if path.extension().is_some_and(|it| it == FEATURES_EXTENSION) {
+        return Features::try_from(String::from_utf8(bytes).ok()?).ok().filter(|it| !it.slots().is_empty());
+    }
+    is_mail(&bytes).then(|| Features::of(&bytes))
 }
 
 /// Reads the newest mail of both labels.
@@ -114,8 +119,7 @@ pub fn read(corpus: &Path, now_unix_s: u64) -> Vec<Example> {
         let mut bytes = 0;
         for (unix_s, origin, path) in files {
             // A newer message may have replaced it.
-            let Some(message) = read_mail(&path) else { continue };
-            let features = Features::of(&message);
+            let Some(features) = read_features(&path) else { continue };
             bytes += EXAMPLE_BYTES.0 + EXAMPLE_BYTES.1 * features.slots().len();
             if bytes > OFFER_BYTES_MAX {
                 break;

@@ -20,6 +20,7 @@ use holdfast_events::mail_event::{FilterResult, MailEvent};
 use holdfast_events::maillog::Batch;
 use holdfast_filter::impersonation::Known;
 use holdfast_filter::judge::{Action, Case, Scans, Wishes};
+use holdfast_filter::named_domains::named_domains;
 use holdfast_filter::policy::{self, DomainPolicy};
 use holdfast_filter::scanners::Order;
 use holdfast_filter::source::Source;
@@ -319,10 +320,10 @@ impl<'a> Filtering<'a> {
         };
         let sender = self.transaction.sender.0.as_ref().map(ToString::to_string).unwrap_or_default();
         self.transaction.is_partial
-            || reading::named_domains(&start, &sender).is_none_or(|all| all.into_iter().any(is_owned))
+            || named_domains(&start, &sender).is_none_or(|all| all.into_iter().any(is_owned))
     }
 
-    /// Copies a message that only traps get. A bounce may quote wanted mail, so it is left out.
+    /// Keeps the features of a message that only traps get. A bounce may quote wanted mail, so it is left out.
     fn keep_trapped(&self, source: &Source) {
         let intake = &self.context.intake;
         // The corpus may share its disk with the queue.

@@ -51,7 +51,6 @@ fn traps_and_reports_teach_a_model_that_ends_with_a_rollback_or_with_consent() {
     // A customer's address is no trap, whatever the operator writes.
     send(0, "ann@acme.example", &letter("ann@acme.example", "Results", "The ferritin is normal."));
     panel.wait_mail("ann@acme.example", 0);
-    assert!(!files_contain(&panel.nodes.dir().join("corpus-1"), b"ferritin"));
     // Nor is mail that names a customer in its header.
     send(0, TRAP, &letter(&format!("{TRAP}, ann@lab.acme.example"), "Results", "The transferrin is normal."));
     // Nor is mail whose envelope names one.
@@ -63,6 +62,7 @@ fn traps_and_reports_teach_a_model_that_ends_with_a_rollback_or_with_consent() {
         envelope.into_iter().chain(["DATA", &text]).map(|it| client.say(&format!("{it}\r\n")).unwrap());
     assert_eq!(Vec::from_iter(replies), [250, 250, 452, 354, 250]);
     wait_for("a round", PATIENCE, || model(&panel)["rounds"][0]["result"] == "too_little_spam");
+    assert!(!panel.nodes.dir().join("corpus-1/spam/traps").exists());
 
     // The reports must not be the newest mail, which is never taught.
     std::thread::sleep(std::time::Duration::from_secs(1));
@@ -72,7 +72,10 @@ fn traps_and_reports_teach_a_model_that_ends_with_a_rollback_or_with_consent() {
     std::fs::create_dir_all(panel.nodes.dir().join("corpus-2/ham")).unwrap();
     std::fs::rename(panel.nodes.dir().join("ham"), panel.nodes.dir().join("corpus-2/ham/own")).unwrap();
     wait_for("a model", 2 * PATIENCE, || model(&panel)["is_automatic"] == true);
-    assert!(panel.mails(TRAP).is_empty() && !files_contain(&panel.nodes.dir().join("corpus-1"), b"ferrin"));
+    assert!(
+        panel.mails(TRAP).is_empty()
+            && !files_contain(&panel.nodes.dir().join("corpus-1/spam/traps"), b"Wittigo")
+    );
     let is_caught = |number: u8| {
         let id = send(number, "ann@acme.example", &campaign("ann@acme.example", number));
         panel.api().get(&format!("{}/quarantine/{id}-0", acme.path)).status == 200
