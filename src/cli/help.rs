@@ -6,7 +6,7 @@ use clap::Command;
 
 /// The groups of commands, in the manual's order. `-h` shows the first [`COMMON_GROUPS`].
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Set up", &["init", "install", "check", "doctor", "run", "demo"]),
+    ("Set up", &["init", "inventory", "install", "check", "doctor", "run", "demo"]),
     ("Relay mail", &["route", "mailbox", "dkim", "password", "tls", "export", "diff", "apply"]),
     ("Watch", &["status", "top", "queue", "trace", "receipt"]),
     (

@@ -117,6 +117,8 @@ enum Command {
     Demo(demo::Options),
     /// Write configuration files and certificates for a new cluster
     Init(init::Options),
+    /// Write dns.zone and firewall.nft for the machines in the playbook's inventory, and print the changes
+    Inventory(init::derived::Options),
     /// Install a bundle's configuration file and certificates on this machine
     Install(bundle::Options),
     /// Run a node in the foreground
@@ -321,6 +323,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Check { config } => return check(&config),
         Command::Version => println!("holdfast {}", version()),
         Command::Init(options) => init::run(&options)?,
+        Command::Inventory(options) => init::derived::run(&options)?,
         Command::Install(options) => bundle::install(&options)?,
         Command::Doctor { config, json } => {
             let findings = doctor::examine(&config)?;

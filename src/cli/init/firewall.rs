@@ -4,14 +4,18 @@ use std::collections::BTreeSet;
 
 use super::machine::Machine;
 
-/// The ports of all nodes.
-#[derive(Default)]
+/// The ports that are closed to the world.
 pub(super) struct Ports {
-    /// For senders, customers and the ACME authority.
-    pub(super) public: BTreeSet<u16>,
     /// For replication, and the link between datacenters.
     pub(super) peers: BTreeSet<u16>,
     pub(super) admin: BTreeSet<u16>,
+}
+
+impl Ports {
+    /// Returns those that the playbook gives every node.
+    pub(super) fn of_playbook() -> Ports {
+        Ports { peers: [2510, 2530].into(), admin: [2520].into() }
+    }
 }
 
 fn set(items: impl IntoIterator<Item = impl ToString>) -> String {
@@ -42,15 +46,13 @@ pub(super) fn text(ports: &Ports, machines: &[Machine], operators: &[String]) ->
     };
     format!(
         "# The firewall of each node. The package loads it from /etc/holdfast/firewall.nft.\n\
-         # It leaves other ports, such as that of SSH, as they are. Add each new machine's addresses.\n\
+         # It leaves other ports, such as those of SMTP and SSH, as they are.\n\
          table inet holdfast\ndelete table inet holdfast\n\
          table inet holdfast {{\n  chain input {{\n    type filter hook input priority filter; policy accept;\n    \
          iif lo accept\n\n    \
-         # Mail, the panel and the checks for certificates: everybody\n    tcp dport {} accept\n\n    \
          # Replication: the nodes\n{}\n    \
          # Commands and metrics, which need a certificate: nodes, stores and operators\n{admins}\n    \
          tcp dport {} drop\n  }}\n}}\n",
-        set(&ports.public),
         admit(&ports.peers, &addresses(false)),
         set(ports.peers.union(&ports.admin)),
     )

@@ -12,7 +12,7 @@ use toml::{Table, Value};
 use super::machine::Machine;
 use super::options::Options;
 use super::plan::Planned;
-use super::settings::{merge, table};
+use super::settings::{merge, set, table};
 
 pub(super) const DIR: &str = "inventory";
 /// The file of the variables that all machines share.
@@ -24,7 +24,7 @@ pub(super) const COMMON_FILE: &str = "inventory/all.toml";
 pub(super) struct Common {
     pub(super) holdfast_settings: Table,
     pub(super) holdfast_superuser_keys: Vec<String>,
-    /// Only for `init --join`, which writes the firewall again.
+    /// Only for the firewall's rules.
     pub(super) holdfast_operators_from: Vec<String>,
     /// A mail configuration of Alertmanager.
     #[serde(skip_serializing_if = "Table::is_empty")]
@@ -71,7 +71,8 @@ pub(super) fn read(home: &Path) -> anyhow::Result<(Common, Vec<Machine>)> {
     let mut machines = Vec::new();
     for (name, own) in groups(home)?.into_iter().flat_map(|group| group.hosts) {
         let host = own.holdfast_host.unwrap_or_else(|| name.clone());
-        machines.push(Machine::new(name, &host, &own.holdfast_public, own.holdfast_id.is_some())?);
+        let machine = Machine::new(name.clone(), &host, &own.holdfast_public, own.holdfast_id.is_some());
+        machines.push(machine.with_context(|| format!("the host {name}"))?);
     }
     Ok((common, machines))
 }
@@ -93,22 +94,38 @@ pub(super) fn common_text(common: &Common) -> anyhow::Result<String> {
         ("ansible_python_interpreter", "auto_silent".into()),
         ("holdfast_secrets", "{{ inventory_dir | dirname | dirname }}".into()),
         ("holdfast_package", "{{ holdfast_secrets }}/holdfast.deb".into()),
-        ("holdfast_firewall", "{{ inventory_dir | dirname }}/firewall.nft".into()),
-        ("holdfast_backup_key", "{{ inventory_dir | dirname }}/backup.key".into()),
+        ("holdfast_home", "{{ inventory_dir | dirname }}".into()),
+        ("holdfast_firewall", "{{ holdfast_home }}/firewall.nft".into()),
+        ("holdfast_backup_key", "{{ holdfast_home }}/backup.key".into()),
+        ("holdfast_public", vec!["{{ holdfast_host }}"].into()),
+        ("holdfast_key_generation", 1.into()),
     ]);
     merge(&mut vars, &Table::try_from(common)?);
     let text = toml::to_string(&table([("all", table([("vars", vars.into())]).into())]))?;
     Ok(format!("# The settings of all machines. After a change, run the playbook.\n\n{text}"))
 }
 
+/// Names each address once. Without `holdfast_public`, senders reach the machine at `holdfast_host`.
 fn host_vars(machine: &Machine) -> Table {
-    table([
-        // Among the common variables, it would apply to the controller too.
+    let mut vars = table([
+        // Among the common variables, these two would apply to the controller too.
         ("ansible_become", true.into()),
-        ("ansible_host", machine.host.as_str().into()),
+        ("ansible_host", "{{ holdfast_host }}".into()),
         ("holdfast_host", machine.host.as_str().into()),
-        ("holdfast_public", Vec::from_iter(machine.public.iter().map(IpAddr::to_string)).into()),
-    ])
+    ]);
+    let public = Vec::from_iter(machine.public.iter().map(IpAddr::to_string));
+    if public != [machine.host.as_str()] {
+        vars.insert("holdfast_public".into(), public.into());
+    }
+    vars
+}
+
+/// Returns the `settings` of a node, with variables in place of its id and addresses.
+fn node_settings(settings: &Table) -> Table {
+    let mut all = settings.clone();
+    set(&mut all, "delivery", "public_addresses", "{{ holdfast_public }}");
+    set(&mut all, "storage", "key_file", "pki/at-rest-node-{{ holdfast_id }}.key");
+    all
 }
 
 /// Returns the text of a datacenter's file. Each node comes with its machine and its own settings.
@@ -126,7 +143,7 @@ pub(super) fn datacenter_text(
             ("holdfast_id", Value::try_from(node.id)?),
             ("holdfast_power", node.power.as_str().into()),
             ("holdfast_network", node.network.as_str().into()),
-            ("holdfast_node_settings", Table::clone(settings).into()),
+            ("holdfast_node_settings", node_settings(settings).into()),
         ]));
         hosts.insert(machine.name.clone(), vars.into());
     }

@@ -27,7 +27,10 @@ impl Machine {
         let mut addresses = BTreeSet::from_iter(found.map(|address| address.ip()));
         let public =
             if public.is_empty() { Vec::from_iter(addresses.iter().copied()) } else { public.into() };
-        ensure!(!public.is_empty(), "{host} has no address yet; add `,public=ADDRESS` to its option");
+        ensure!(
+            !public.is_empty(),
+            "{host} has no address yet; add `,public=ADDRESS` to its option, or holdfast_public in an inventory"
+        );
         addresses.extend(&public);
         Ok(Machine { name, host: host.into(), is_node, public, addresses })
     }

@@ -7,8 +7,10 @@
 //! | `service` | `--domain`, which adds all of the following |
 //! | `settings` | the whole service's settings |
 //! | `machine`, `zone`, `firewall`, `inventory` | its machines; their DNS records, firewall and playbook |
+//! | `derived` | `holdfast inventory`, which writes records and firewall again |
 #![expect(clippy::disallowed_methods, reason = "this is the edge that writes the files of a new cluster")]
 
+pub(super) mod derived;
 mod firewall;
 mod inventory;
 mod like;

@@ -13,29 +13,25 @@ use holdfast_base::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
 use holdfast_base::tls::operator::{Operator, Role, parse_name};
 use holdfast_base::tls::pem_file;
 use holdfast_base::tls::x509::{self, X509};
-use holdfast_tenancy::dkim_keys::DkimKey;
 use toml::{Table, Value};
 
 const DATACENTERS_MAX: usize = 3;
 use holdfast_tools::pki::bundle::{ACME_CA_FILE, FIRST_DKIM_KEY_FILE, WRAPPING_KEY_FILE, at_rest_key_file};
 use holdfast_tools::pki::service_keys as keys;
 
+use super::derived::{FIREWALL_FILE, ZONE_FILE, zone_text};
+use super::firewall::{self, Ports};
 use super::inventory::{self, Common};
 use super::machine::Machine;
 use super::options::Options;
 use super::panel_url::PanelUrl;
 use super::plan::{Planned, public_address, service_hostname};
-use super::settings::{self, PublicPorts, merge, table};
-use super::{firewall, zone};
+use super::settings::{self, merge, setting, table};
 
-const ZONE_FILE: &str = "dns.zone";
-const FIREWALL_FILE: &str = "firewall.nft";
 const BACKUP_KEY_FILE: &str = "backup.key";
 const SUPERUSER_KEY_FILE: &str = "superuser.key";
 /// The playbook, as the package installs it.
 const PLAYBOOK: &str = "/usr/share/holdfast/ansible/site.yml";
-/// The port of the link between datacenters, which the playbook always opens.
-const LINK_PORT: u16 = 2530;
 
 /// All that `--domain` adds, before anything is written.
 pub(super) struct Service<'a> {
@@ -50,10 +46,6 @@ pub(super) struct Service<'a> {
     panel: PanelUrl,
     /// Files for the new directory, with their contents and modes.
     files: Vec<(&'static str, String, u32)>,
-}
-
-fn setting<'a>(settings: &'a Table, section: &str, key: &str) -> Option<&'a str> {
-    settings.get(section)?.get(key)?.as_str()
 }
 
 impl<'a> Service<'a> {
@@ -160,15 +152,10 @@ impl<'a> Service<'a> {
             write_new(&dir.join("pki").join(operator.file_name()), &(certificate + &key), 0o600)?;
         }
         write_new(&dir.join("logs.toml"), &self.store_settings(&store), 0o644)?;
-        let key: DkimKey = serde_json::from_str(&pem_file::read(&dir.join(FIRST_DKIM_KEY_FILE))?)?;
-        let zone = zone::text(
-            self.domain,
-            &self.panel.host,
-            &self.machines,
-            (&key, self.options.service.join.is_none()),
-        );
+        let is_new = self.options.service.join.is_none();
+        let zone = zone_text(dir, (self.domain, &self.panel), &self.machines, |_| is_new)?;
         pem_file::replace(&home.join(ZONE_FILE), &zone, 0o644)?;
-        let rules = firewall::text(&self.ports()?, &self.machines, &self.common.holdfast_operators_from);
+        let rules = firewall::text(&self.ports(), &self.machines, &self.common.holdfast_operators_from);
         pem_file::replace(&home.join(FIREWALL_FILE), &rules, 0o644)?;
         if self.options.has_inventory() { self.write_inventory() } else { Ok(()) }
     }
@@ -183,22 +170,12 @@ impl<'a> Service<'a> {
         )
     }
 
-    fn ports(&self) -> anyhow::Result<firewall::Ports> {
-        let mut ports = firewall::Ports::default();
-        for node in self.nodes {
-            let PublicPorts { submission, submissions, acme } = PublicPorts::of(self.options, node.id)?;
-            ports.public.extend([
-                node.smtp,
-                submission,
-                submissions,
-                self.options.panel_port(&self.panel, node.id),
-            ]);
-            ports.public.extend(self.common.holdfast_settings.contains_key("acme").then_some(acme));
-            ports.peers.extend([node.peer].into_iter().chain(node.link));
-            ports.peers.extend(self.options.has_inventory().then_some(LINK_PORT));
-            ports.admin.insert(node.admin);
+    fn ports(&self) -> Ports {
+        if self.options.has_inventory() {
+            return Ports::of_playbook();
         }
-        Ok(ports)
+        let peers = self.nodes.iter().flat_map(|node| [node.peer].into_iter().chain(node.link)).collect();
+        Ports { peers, admin: self.nodes.iter().map(|node| node.admin).collect() }
     }
 
     fn write_inventory(&self) -> anyhow::Result<()> {

@@ -26,7 +26,11 @@ pub(super) fn merge(base: &mut Table, over: &Table) {
     }
 }
 
-fn set(settings: &mut Table, section: &str, key: &str, value: impl Into<Value>) {
+pub(super) fn setting<'a>(settings: &'a Table, section: &str, key: &str) -> Option<&'a str> {
+    settings.get(section)?.get(key)?.as_str()
+}
+
+pub(super) fn set(settings: &mut Table, section: &str, key: &str, value: impl Into<Value>) {
     merge(settings, &table([(section, table([(key, value.into())]).into())]));
 }
 
@@ -66,14 +70,14 @@ pub(super) fn common(options: &Options, domain: &str, postmaster: Option<&str>, 
 }
 
 /// A node's ports for the world.
-pub(super) struct PublicPorts {
-    pub(super) submission: u16,
-    pub(super) submissions: u16,
-    pub(super) acme: u16,
+struct PublicPorts {
+    submission: u16,
+    submissions: u16,
+    acme: u16,
 }
 
 impl PublicPorts {
-    pub(super) fn of(options: &Options, id: u64) -> anyhow::Result<PublicPorts> {
+    fn of(options: &Options, id: u64) -> anyhow::Result<PublicPorts> {
         let port = |usual, offset| {
             if options.node.is_empty() { shared_port(options, id, offset) } else { Ok(usual) }
         };

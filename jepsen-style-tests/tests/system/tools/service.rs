@@ -158,6 +158,23 @@ fn a_second_datacenter_shares_the_keys_and_enters_the_records_and_the_firewall()
     }
     assert!(!shell(dir.path(), "tar -tf lv/operator.tar").contains(".key"));
 
+    // One edit moves a node in the records and in the firewall.
+    let derive = |more: &[&str]| said(&holdfast(&[&["inventory", &path("la")], more].concat()));
+    assert_eq!(derive(&[]), "");
+    let inventory = read("la/inventory/datacenter-lv.toml");
+    assert_eq!(["10.2.0.3", "192.0.2.23"].map(|it| inventory.matches(it).count()), [1, 1]);
+    let moved = inventory.replace("10.2.0.3", "10.2.0.7").replace("192.0.2.23", "192.0.2.77");
+    fs::write(path("la/inventory/datacenter-lv.toml"), &moved).unwrap();
+    let changes = derive(&["--dry-run"]);
+    assert!(changes.contains("- mx.relay.test. IN A 192.0.2.23\n"), "{changes}");
+    assert!(changes.contains("+ lv-3.relay.test. IN A 192.0.2.77\n"), "{changes}");
+    assert_eq!([derive(&[]), derive(&[])], [changes, String::new()]);
+    let rules = shell(dir.path(), "nft -f la/firewall.nft; nft list ruleset");
+    assert!(rules.contains("10.2.0.7") && !rules.contains("10.2.0.3"), "{rules}");
+    fs::write(path("la/inventory/datacenter-lv.toml"), moved.replace("10.2.0.7", "10.2.7")).unwrap();
+    assert_fails(&holdfast(&["inventory", &path("la")]), "lv-3.relay.test: `10.2.7` is no IP address");
+    fs::write(path("la/inventory/datacenter-lv.toml"), &moved).unwrap();
+
     // A later bundle must not undo a rotation of the at-rest key.
     let install = |more: &[&str]| {
         holdfast(&[&["install", &path("lv/node-2.tar"), "--dir", &path("etc")], more].concat())
