@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -49,6 +50,9 @@ pub(super) enum BenchCommand {
         /// Offer STARTTLS with a self-signed certificate
         #[arg(long)]
         starttls: bool,
+        /// Also print each message
+        #[arg(long)]
+        print: bool,
     },
 }
 
@@ -97,7 +101,9 @@ struct Report {
 pub(super) fn run(command: BenchCommand) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     match command {
-        BenchCommand::Sink { listen, starttls } => runtime.block_on(Box::pin(watch_sink(listen, starttls))),
+        BenchCommand::Sink { listen, starttls, print } => {
+            runtime.block_on(Box::pin(watch_sink(listen, starttls, print)))
+        }
         BenchCommand::Send { to, from, domain, sink, shape } => {
             runtime.block_on(Box::pin(measure(to, from, domain, sink, shape)))
         }
@@ -109,8 +115,9 @@ pub(super) fn run(command: BenchCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-async fn watch_sink(listen: SocketAddr, starttls: bool) -> anyhow::Result<ExitCode> {
+async fn watch_sink(listen: SocketAddr, starttls: bool, print: bool) -> anyhow::Result<ExitCode> {
     let sink = Sink::start(listen, starttls, Duration::ZERO, Run::begin(0)).await?;
+    sink.prints.store(print, Ordering::Relaxed);
     println!("discarding all mail at {}; Ctrl-C ends", sink.address);
     let mut seconds = tokio::time::interval(Duration::from_secs(1));
     let mut before = 0;

@@ -2,6 +2,7 @@
 #![expect(clippy::disallowed_methods, reason = "listeners bind")]
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -52,6 +53,8 @@ pub struct Delivery {
 
 pub struct Sink {
     pub address: SocketAddr,
+    /// True if each message is printed.
+    pub prints: AtomicBool,
     delay: Duration,
     run: Run,
     arrivals: Mutex<Arrivals>,
@@ -78,7 +81,13 @@ impl Sink {
     ) -> anyhow::Result<Arc<Sink>> {
         let tls = starttls.then(self_signed).transpose()?;
         let listener = TcpListener::bind(address).await.with_context(|| format!("listening at {address}"))?;
-        let sink = Arc::new(Sink { address: listener.local_addr()?, delay, run, arrivals: Mutex::default() });
+        let sink = Arc::new(Sink {
+            address: listener.local_addr()?,
+            prints: false.into(),
+            delay,
+            run,
+            arrivals: Mutex::default(),
+        });
         let server = sink.clone();
         let session = move |client| server.clone().serve(client, tls.clone());
         tokio::spawn(smtp_server::accept(listener, CONNECTIONS_MAX, session));
@@ -133,7 +142,12 @@ impl Inbox for Sink {
         true
     }
 
-    fn deliver(&self, _: &[String], message: &[u8]) {
+    fn deliver(&self, recipients: &[String], message: &[u8]) {
+        if self.prints.load(Ordering::Relaxed) {
+            let text = format!("--- to {}\n{}", recipients.join(", "), String::from_utf8_lossy(message));
+            // A sender must not control the terminal.
+            println!("{}", text.replace(|it: char| it.is_control() && !"\n\t".contains(it), ""));
+        }
         let mut arrivals = lock(&self.arrivals);
         arrivals.messages += 1;
         let is_ours = |stamp: &Stamp| stamp.run == self.run.tag && stamp.number < self.run.messages;
