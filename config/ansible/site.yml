@@ -40,12 +40,6 @@
   gather_facts: false
   any_errors_fatal: true
   tasks:
-    - name: Load the firewall
-      ansible.builtin.include_role:
-        name: holdfast
-        tasks_from: firewall
-      when: holdfast_firewall | default('') != ''
-
     - name: Work on the fleet
       ansible.builtin.import_role:
         name: holdfast
@@ -57,6 +51,14 @@
         name: holdfast
         tasks_from: verify
       when: holdfast_verify | bool and not holdfast_restore | bool and not ansible_check_mode
+
+    - name: Finish a rotation of the keys
+      ansible.builtin.include_role:
+        name: holdfast
+        tasks_from: finish_rotation
+      when:
+        - not holdfast_restore | bool and not ansible_check_mode and ansible_limit is not defined
+        - (holdfast_fleet_dir ~ '/generation') | holdfast_is_behind(holdfast_key_generation)
 
     - name: Let an upgrade's new features begin
       ansible.builtin.include_role:

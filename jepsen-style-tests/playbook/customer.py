@@ -17,6 +17,7 @@ from email.message import EmailMessage
 from email.utils import formatdate, make_msgid
 
 from lab import SENDER
+from machines import wait
 
 PANEL = "https://panel.relay.example.org"
 ANN = "ann@clinic.example"
@@ -109,18 +110,20 @@ def hand_over(session, mail):
 class Load:
     """Sends to the nodes in turn, and every other message has a virus."""
 
-    def __init__(self, addresses):
+    numbers = itertools.count()
+
+    def __init__(self, nodes):
         self.clean, self.viruses, self.deferred, self.failure = set(), 0, 0, None
         self.stopping = threading.Event()
-        self.thread = threading.Thread(target=self.send, args=[addresses], daemon=True)
+        self.thread = threading.Thread(target=self.send, args=[nodes], daemon=True)
         self.thread.start()
 
-    def send(self, addresses):
-        for number in itertools.count():
+    def send(self, nodes):
+        for number in self.numbers:
             if self.stopping.wait(0.1):
                 return
             mail = letter("results@lab.example", ANN, f"Results {number}", VIRUS if number % 2 else None)
-            address, accepted = addresses[number // 2 % len(addresses)], None
+            address, accepted = nodes[number // 2 % len(nodes)].address, None
             try:
                 with smtplib.SMTP(address, 25, "out.lab.example", 1, (SENDER, 0)) as session:
                     session.sock.settimeout(70)
@@ -136,7 +139,19 @@ class Load:
             elif accepted:
                 self.clean.add(number)
 
-    def stop(self):
+    def finish(self, world):
+        """Stops, checks that all clean mail and no virus has arrived, and returns the counts in words."""
         self.stopping.set()
         self.thread.join()
         assert not self.failure, self.failure
+
+        def arrived():
+            found = (re.search(rb"Subject: Results (\d+)", mail) for mail in world.mails(ANN))
+            return [int(number[1]) for number in found if number]
+
+        wait(lambda: self.clean <= set(arrived()), "all accepted mail", 180)
+        assert len(self.clean) > 50 and self.viruses > 50, (len(self.clean), self.viruses)
+        assert not [number for number in arrived() if number % 2], "a virus has passed"
+        assert not [mail for mail in world.mails(ANN) if b"UNCHECKED" in mail], "mail has passed unscanned"
+        twice = sum(number in self.clean for number in arrived()) - len(self.clean)
+        return f"{len(self.clean)} delivered, {twice} twice, {self.viruses} viruses kept back, {self.deferred} deferred"

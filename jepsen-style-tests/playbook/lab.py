@@ -59,16 +59,14 @@ class Machine:
     """A bare machine. It boots again after a reboot, and takes SSH logins with the world's key."""
 
     def __init__(self, world, image, name, addresses):
-        self.name, self.address, self.image = name, addresses[0], image
+        self.name, self.image = name, image
         self.folder = world.work / "machines" / name
         self.root = self.folder / "root"
         for part in ("root", "upper", "work"):
             (self.folder / part).mkdir(parents=True)
         layers = f"lowerdir={image}/root,upperdir={self.folder}/upper,workdir={self.folder}/work"
         run("mount", "-t", "overlay", "x", "-o", layers, self.root)
-        lines = "".join(f"Address={it}/{64 if ':' in it else 32}\n" for it in addresses)
-        network = f"[Match]\nName=host0\n[Network]\n{lines}IPv6AcceptRA=no\nIPv6DuplicateAddressDetection=0\n"
-        self.write("/etc/systemd/network/10-lab.network", network + "[Route]\nDestination=0.0.0.0/0\nScope=link\n")
+        self.set_addresses(addresses)
         self.write("/etc/hostname", name)
         self.write("/etc/hosts", f"127.0.0.1 localhost {name}\n")
         self.write("/etc/resolv.conf", f"nameserver {NAME_SERVER}\n")
@@ -78,6 +76,13 @@ class Machine:
             roots.write((world.work / "ca.crt").read_text())
         self.boots, self.container = 0, None
         threading.Thread(target=self.keep_booting, daemon=True).start()
+
+    def set_addresses(self, addresses):
+        """They count from the next boot."""
+        self.address = addresses[0]
+        lines = "".join(f"Address={it}/{64 if ':' in it else 32}\n" for it in addresses)
+        network = f"[Match]\nName=host0\n[Network]\n{lines}IPv6AcceptRA=no\nIPv6DuplicateAddressDetection=0\n"
+        self.write("/etc/systemd/network/10-lab.network", network + "[Route]\nDestination=0.0.0.0/0\nScope=link\n")
 
     def write(self, path, text):
         file = self.root / path.lstrip("/")
@@ -120,6 +125,11 @@ class Machine:
 
     def wait_booted(self):
         wait(lambda: self.attempt("systemctl is-active ssh multi-user.target")[1] == "active\n" * 2, self.name, 300)
+
+    def destroy(self):
+        self.attempt("systemctl poweroff --force")
+        self.container.wait()
+        run("umount", self.root)
 
     def reboot(self):
         boots = self.boots

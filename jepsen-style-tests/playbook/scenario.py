@@ -20,7 +20,8 @@ from machines import HERE, PROJECT, Machine, Mail, packages, run, wait
 ANSIBLE = PROJECT / "config/ansible"
 ROUTES = '[routes."example.org"]\nto = ["127.9.0.1:2525"]\ntls = "none"\n'
 NODE_FILE = "/etc/holdfast/node.toml"
-TYPED = ("filter_plugins/service.py", "library/holdfast_connect.py", "library/holdfast_send.py")
+TYPED = [f"filter_plugins/{it}.py" for it in ("keys", "members", "service")]
+TYPED += [f"library/holdfast_{it}.py" for it in ("add_key", "connect", "send")]
 BEGAN = time.monotonic()
 
 

@@ -7,82 +7,20 @@ import shutil
 import smtplib
 import sys
 import tempfile
-import textwrap
-import time
 import traceback
 from pathlib import Path
 
 import dkim
+import second_day
 from customer import ANN, Load, Panel, add_customer, hand_over, letter
-from lab import ACME, HEARTBEAT, MAIL_SERVER, SENDER, Machine, World, prepare_network, remove_cgroups
-from machines import PROJECT, packages, run, wait
+from lab import ACME, HEARTBEAT, MAIL_SERVER, SENDER, prepare_network, remove_cgroups
+from machines import wait
+from service import CONFIG, Service, commands, step
 
-PAGE = (PROJECT / "docs/setup.md").read_text()
-CONFIG = "--config ~/fleet/la/node-1.toml"
 COPIES = """[all.vars]
 holdfast_backup_remote = "far:/var/lib/holdfast-backup/far"
 holdfast_backup_rclone_conf = "~/rclone.conf"
 """
-BEGAN = time.monotonic()
-
-
-def step(text):
-    print(f"{time.monotonic() - BEGAN:4.0f} s  {text}")
-
-
-def commands(heading):
-    section = PAGE.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return [textwrap.dedent(block).strip() for block in re.findall(r"(?s)```sh\n(.*?)```", section)]
-
-
-class Service:
-    def __init__(self, options, work):
-        self.work, self.world, self.image = work, World(work), options.images / options.release
-        self.old, self.new = packages(options.program, work)
-        self.own = Machine(self.world, options.images / "trixie", "own", ["192.0.2.5"])
-        self.nodes = [self.boot(f"la{n}", f"192.0.2.1{n}", f"2001:db8::1{n}") for n in (1, 2, 3)]
-        self.stores = [self.boot("la-store", "192.0.2.20")]
-        self.own.write("/root/.ssh/id_ed25519", (work / "ssh").read_text())
-        self.own.write("/root/.ssh/config", "StrictHostKeyChecking accept-new\n")
-        self.own.write("/root/ca.crt", (work / "ca.crt").read_text())
-        self.own.write("/etc/apt/apt.conf.d/yes", 'APT::Get::Assume-Yes "true";\n')
-        for machine in self.machines():
-            machine.wait_booted()
-        self.own.run("chmod 600 ~/.ssh/id_ed25519; apt-get update; mkdir ~/fleet")
-        self.install, self.init, self.zone, self.playbook, self.invite = commands("Steps")
-
-    def boot(self, name, *addresses):
-        return Machine(self.world, self.image, name, addresses)
-
-    def machines(self):
-        return [self.own, *self.nodes, *self.stores]
-
-    def offer(self, package):
-        shutil.copy(package[0], self.own.root / "root/fleet/holdfast.deb")
-        self.own.run(self.install)
-
-    def play(self, options="", fails_with=None):
-        """Runs the playbook, and returns the hosts that it has changed."""
-        status, output = self.own.attempt(f"{self.playbook} {options}")
-        with (self.work / "playbook.log").open("a") as log:
-            log.write(output)
-        assert bool(status) == bool(fails_with), f"exit status {status}\n{output[-6000:]}"
-        assert not fails_with or fails_with in " ".join(output.split()), output[-6000:]
-        # That group is empty in a run that prepares no node.
-        output = output.replace("[WARNING]: Could not match supplied host pattern, ignoring: holdfast_in_turn", "")
-        assert "WARNING]" not in output and "PRIVATE KEY" not in output, "see playbook.log"
-        return {host for host, count in re.findall(r"(?m)^(\S+) +: ok=\d+ +changed=(\d+)", output) if count != "0"}
-
-    def wait_sound(self):
-        check = f"holdfast upgrade plan {CONFIG} && holdfast status --check {CONFIG}"
-        wait(lambda: self.own.attempt(check)[0] == 0, "a sound cluster", 300)
-
-    def certificate(self, machine):
-        with smtplib.SMTP(machine.address, 25, "out.lab.example", 30) as session:
-            context = self.world.trust()
-            context.check_hostname = False
-            session.starttls(context=context)
-            return session.sock.getpeercert()
 
 
 def set_up(service):
@@ -106,10 +44,36 @@ def set_up(service):
     return Panel(service.world, service.own.run(service.invite).split()[-1])
 
 
+def upgrade_from(service, package):
+    step("an earlier release sets up the service")
+    service.offer([package])
+    init = re.sub(r"--heartbeat \S+", "", service.init)
+    service.own.run(f"{init} --acme {ACME} --acme-ca ~/ca.crt")
+    service.world.publish("service", service.own.run(service.zone))
+    service.play()
+    panel = Panel(service.world, service.own.run(service.invite).split()[-1])
+    _, service.login = add_customer(service.world, panel)
+    earlier, load = service.own.run("holdfast --version"), Load(service.nodes)
+
+    step("it is upgraded with a hold, rolled back, and upgraded for good")
+    service.offer(service.new)
+    service.play("-e holdfast_finish_upgrade=false")
+    assert "the level is held" in service.own.run(f"holdfast upgrade plan {CONFIG}")
+    shutil.copy(package, service.own.root / "root/fleet/holdfast.deb")
+    service.play()
+    assert {machine.run("holdfast --version") for machine in service.nodes + service.stores} == {earlier}
+    service.offer(service.new)
+    service.play()
+    assert "the level is held" not in service.own.run(f"holdfast upgrade plan {CONFIG}")
+    service.edit("all.toml", ("[all.vars]\n", "[all.vars]\nholdfast_key_generation = 1\n"))
+    second_day.rotate_keys(service)
+    step(load.finish(service.world))
+
+
 def serve(service, panel):
     step("a customer receives a filtered mail, sends a signed one, and both are archived")
     world = service.world
-    _, login = add_customer(world, panel)
+    _, service.login = add_customer(world, panel)
     ids = []
     for name, port, mail in (
         ("mx", 25, letter("results@lab.example", ANN, "Results")),
@@ -119,7 +83,7 @@ def serve(service, panel):
             session.starttls(context=world.trust())
             session.ehlo()
             if port == 587:
-                session.login(*login)
+                session.login(*service.login)
             ids.append(hand_over(session, mail))
         wait(lambda mail=mail: world.mails(mail["To"]), mail["Subject"])
     with smtplib.SMTP("2001:db8::12", 25, "out.lab.example", 30) as session:
@@ -194,7 +158,7 @@ def check_surroundings(service):
 
 
 def live(service):
-    world, load = service.world, Load([node.address for node in service.nodes])
+    world, load = service.world, Load(service.nodes)
     step("under load, each machine reboots")
     for machine in service.nodes + service.stores:
         machine.reboot()
@@ -225,17 +189,7 @@ def live(service):
     assert "all nodes run this version" in plan and "the level is held" in plan, plan
     service.play()
     assert "the level is held" not in service.own.run(f"holdfast upgrade plan {CONFIG}")
-    load.stop()
-
-    def arrived():
-        return [int(number[1]) for mail in world.mails(ANN) if (number := re.search(rb"Subject: Results (\d+)", mail))]
-
-    wait(lambda: load.clean <= set(arrived()), "all accepted mail", 180)
-    assert len(load.clean) > 50 and load.viruses > 50, (len(load.clean), load.viruses)
-    assert not [number for number in arrived() if number % 2], "a virus has passed"
-    assert not [mail for mail in world.mails(ANN) if b"UNCHECKED" in mail], "mail has passed unscanned"
-    twice = len(arrived()) - len(set(arrived()))
-    step(f"{len(load.clean)} delivered, {twice} twice, {load.viruses} viruses kept back, {load.deferred} deferred")
+    step(load.finish(world))
 
 
 def check_paging(service):
@@ -304,6 +258,8 @@ def main():
     parser.add_argument("--images", type=Path, required=True)
     parser.add_argument("--release", default="trixie")
     parser.add_argument("--second-datacenter", action="store_true")
+    parser.add_argument("--only-second-day", action="store_true")
+    parser.add_argument("--upgrade-from", type=Path)
     options = parser.parse_args()
     assert os.getpid() == 1, "start this by `test-machines`"
     prepare_network()
@@ -311,23 +267,23 @@ def main():
     try:
         step(f"bare machines, in {work}")
         service = Service(options, work)
-        serve(service, set_up(service))
-        check_faults(service)
-        check_surroundings(service)
-        live(service)
-        check_paging(service)
-        if options.second_datacenter:
-            add_datacenter(service)
-        purge(service)
+        if options.upgrade_from:
+            upgrade_from(service, options.upgrade_from)
+        else:
+            serve(service, set_up(service))
+            for part in [] if options.only_second_day else [check_faults, check_surroundings, live, check_paging]:
+                part(service)
+            if options.second_datacenter:
+                add_datacenter(service)
+            second_day.run(service)
+            purge(service)
         status = 0
     except Exception:
         traceback.print_exc()
     for machine in service.machines() if service else []:
         (machine.folder / "journal").write_text(machine.attempt("journalctl --no-pager")[1])
-        machine.attempt("systemctl poweroff --force")
     for machine in service.machines() if service else []:
-        machine.container.wait()
-        run("umount", machine.root)
+        machine.destroy()
     remove_cgroups()
     if status == 0:
         shutil.rmtree(work)

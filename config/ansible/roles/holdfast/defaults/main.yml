@@ -10,6 +10,10 @@ holdfast_retired: false
 
 # Directory on the controller for each cluster's authority and bundles. It also serves as HOLDFAST_FLEET.
 holdfast_secrets: ~/fleet
+# The directory of `init --domain` whose dns.zone and firewall.nft follow the inventory. Empty: they are yours to edit.
+holdfast_home: ""
+# A higher number replaces the keys of all machines.
+holdfast_key_generation: 1
 
 # Settings of the node file. Later levels override earlier ones, key by key.
 holdfast_settings: {}

@@ -260,32 +260,41 @@ def is_back(output, number):
     )
 
 
-def refusals(found, wanted, cluster, status):
+def refusals(found, wanted, cluster, status, change):
     """Lists the reasons for which the role must not touch a machine."""
-    name, reasons = cluster["name"], []
+    name, number, reasons = cluster["name"], found["id"], list(change["faults"])
     if not cluster["id"]:
         is_used = found["text"] or found["has_data"]
         remedy = "restore that directory, or wipe the machine"
         return [f"this machine has a node, but {cluster['directory']} lacks its cluster: {remedy}"] if is_used else []
+    is_new = (change["kind"], change["id"]) == ("add", number)
+    has_served = found["has_data"] and (found["has_joined"] or found["is_active"])
     for key in differences(found["text"], wanted):
-        if key in IDENTITY:
-            reasons.append(f"{key} differs from the installed node's: correct the inventory, or replace the node")
+        if is_new and key == "node.id":
+            remedy = "stop that node and empty its data directory, or correct holdfast_id"
+            reasons += [f"this machine has the data of another node: {remedy}"] if has_served else []
+        elif key in IDENTITY:
+            reasons.append(f"{key} differs from the installed node's: correct the inventory")
         if key in ELECTION_TIMES and status:
             reasons.append(f"{key} may change only while all nodes of {name} are stopped")
-    listed = {(node["id"], node["host"], *node["placement"].values()) for node in cluster["nodes"].values()}
-    members = {
-        (node["id"], node["address"].rpartition(":")[0].strip("[]"))
-        + tuple(node["placement"][label] for label in ("datacenter", "power", "network"))
-        for node in status.get("nodes", [])
-    }
-    if status and listed != members:
-        numbers = ", ".join(map(str, sorted({node[0] for node in listed ^ members})))
-        reasons.append(f"the inventory and {name} disagree about node {numbers}: use `holdfast cluster` first")
-    elif status and not found["has_data"]:
-        reasons.append(f"node {found['id']} of {name} has lost its data: replace it under a new id")
-    if not found["has_certificates"] and not Path(cluster["directory"], f"node-{found['id']}.tar").exists():
-        reasons.append(f"{cluster['directory']} lacks the bundle node-{found['id']}.tar")
+    if is_new or change["faults"]:
+        return reasons
+    if status and not has_served:
+        unused = max(node["id"] for node in status["nodes"]) + 1
+        remedy = f"mount its disk, or if that is lost, set holdfast_id = {unused}"
+        reasons.append(f"this machine lacks the data of node {number}: {remedy}")
+    if not found["has_certificates"] and not Path(cluster["directory"], f"node-{number}.tar").exists():
+        reasons.append(f"{cluster['directory']} lacks the bundle node-{number}.tar")
     return reasons
+
+
+def is_of_other_node(found, wanted):
+    return "node.id" in differences(found["text"], wanted)
+
+
+def is_copy_outdated(path, wanted):
+    """True if the controller's copy of a node file has other members or addresses than the `wanted` text."""
+    return Path(path).exists() and "cluster.peers" in differences(Path(path).read_text(encoding="utf-8"), wanted)
 
 
 def is_unable(node):
@@ -293,9 +302,12 @@ def is_unable(node):
     return bool(node.get("unable", {}).keys() - {"accept"})
 
 
-def decide(found, wanted, version, status):
+def decide(found, wanted, version, status, change, keys):
     """Returns the strongest action that a node needs, and all reasons."""
     running, needs = member(status, found["id"]), []
+    if change["id"] == found["id"] and change["kind"] != "relabel":
+        replaces = f"it replaces node {change['removed']}" if change["removed"] else "it joins"
+        needs.append(("start", replaces if change["kind"] == "add" else "it has moved"))
     if not found["is_active"]:
         needs.append(("start", "it does not run"))
     if found["version"] != version:
@@ -309,8 +321,12 @@ def decide(found, wanted, version, status):
     elif found["text"] != wanted and not changed:
         needs.append(("reload", "the node file differs in form"))
     at_rest_key = Path(flat(wanted).get("storage.key_file", "")).name
-    for name in found["stale_files"]:
-        needs.append(("restart" if name == at_rest_key or name.startswith("filter/") else "reload", f"{name} differs"))
+    for name in [*found["stale_files"], *keys["stale"]]:
+        needs_restart = Path(name).name == at_rest_key or name.startswith("filter/")
+        needs.append(("restart" if needs_restart else "reload", f"{name} differs"))
+    # Open connections are not checked again.
+    if keys["needs_bundle"]:
+        needs.append(("restart", "it has the keys of a retired authority"))
     needs += [("reload", f"{unit} does not run") for unit in found["stopped_scanners"]]
     needs += [("restart", f"{unit} runs code that was updated since") for unit in found["outdated_units"]]
     if not found["has_certificates"]:
@@ -405,7 +421,9 @@ class FilterModule:
             "holdfast_fleet_steps": fleet_steps,
             "holdfast_has_reloaded": has_reloaded,
             "holdfast_is_back": is_back,
+            "holdfast_is_copy_outdated": is_copy_outdated,
             "holdfast_is_healthy": is_healthy,
+            "holdfast_is_of_other_node": is_of_other_node,
             "holdfast_layout": layout,
             "holdfast_node_file": node_file,
             "holdfast_order": order,

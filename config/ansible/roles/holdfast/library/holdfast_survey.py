@@ -35,6 +35,11 @@ options:
     description: Expected SHA-256 of each file, by name.
     type: dict
     required: true
+  key_files:
+    description: The files whose keys are returned as SHA-256, one for each line.
+    type: list
+    elements: str
+    default: []
   scanners:
     description: The scanners' units that should run.
     type: list
@@ -76,6 +81,11 @@ def is_current(directory, name, digest):
     return owner == user and hashlib.sha256(path.read_bytes()).hexdigest() == digest
 
 
+def key_digests(path):
+    keys = (line.strip().lower() for line in text(path).splitlines())
+    return [hashlib.sha256(key.encode()).hexdigest() for key in keys if key and not key.startswith("#")]
+
+
 def unit_state(module, name):
     systemctl = module.get_bin_path("systemctl", required=True)
     output = module.run_command([systemctl, "show", name], check_rc=True)[1]
@@ -103,6 +113,7 @@ def main():
             "id": {"type": "int", "required": True},
             "data_dir": {"type": "path", "required": True},
             "digests": {"type": "dict", "required": True, "no_log": True},
+            "key_files": {"type": "list", "elements": "str", "default": [], "no_log": False},
             "scanners": {"type": "list", "elements": "str", "default": []},
             "packages": {"type": "list", "elements": "str", "default": []},
         },
@@ -123,7 +134,11 @@ def main():
         text=text(directory / "node.toml"),
         pending=text(Path(given["pending"])).strip(),
         has_certificates=all((directory / "pki" / name).exists() for name in certificates),
+        authorities=text(directory / "pki/ca.crt"),
+        key_digests={name: key_digests(directory / name) for name in given["key_files"]},
         has_data=data.is_dir() and any(path.name != "lost+found" for path in data.iterdir()),
+        # A start that is refused leaves files too, but not this one.
+        has_joined=(data / "members.toml").exists(),
         stale_files=[name for name, digest in given["digests"].items() if not is_current(directory, name, digest)],
         stopped_scanners=[name for name in given["scanners"] if units[name].get("ActiveState") != "active"],
         outdated_units=[name for name, state in units.items() if is_outdated(state)],

@@ -1,4 +1,8 @@
 ---
+- name: Compare the members with the inventory
+  ansible.builtin.set_fact:
+    holdfast_change: "{{ holdfast_cluster | holdfast_member_change(holdfast_status, ansible_play_hosts_all) }}"
+
 - name: Survey the machine
   holdfast_survey:
     directory: "{{ holdfast_etc }}"
@@ -9,6 +13,7 @@
       {{ dict(holdfast_files | zip(
         query('ansible.builtin.file', *(holdfast_files.values() | map('expanduser')), rstrip=false) | map('hash', 'sha256')
       )) }}
+    key_files: "{{ (holdfast_merged | holdfast_key_names).values() | list }}"
     scanners: "{{ holdfast_units }}"
     packages: "{{ holdfast_packages + holdfast_units | holdfast_scanner_packages + (['nftables'] if holdfast_firewall else []) }}"
   register: holdfast_found
@@ -21,20 +26,33 @@
   vars:
     holdfast_obstacles: >-
       {{ holdfast_found | holdfast_refusals(
-        holdfast_cluster | holdfast_node_file(inventory_hostname, holdfast_levels), holdfast_cluster, holdfast_status
-      ) }}
+        holdfast_cluster | holdfast_node_file(inventory_hostname, holdfast_levels), holdfast_cluster, holdfast_status, holdfast_change
+      ) + holdfast_keys.faults }}
 
 - name: Create the authorities of new clusters
   ansible.builtin.include_tasks: authority.yml
   when: holdfast_running_clusters | map('extract', holdfast_clusters) | rejectattr('id') | length > 0
 
+- name: Issue the keys of a new node
+  ansible.builtin.command:
+    argv: >-
+      {{ [holdfast_program, 'node', 'new', holdfast_id | string, '--host', holdfast_member.host, '--config', holdfast_cluster.config]
+        + ['--power', holdfast_member.placement.power, '--network', holdfast_member.placement.network]
+        + (['--in-place-of', holdfast_change.removed | string] if holdfast_change.removed else []) }}
+    creates: "{{ holdfast_cluster.directory }}/node-{{ holdfast_id }}.tar"
+  delegate_to: localhost
+  become: false
+  when: holdfast_own_change == 'add'
+
 - name: Write the node file in memory
   ansible.builtin.set_fact:
     holdfast_text: "{{ holdfast_cluster | holdfast_node_file(inventory_hostname, holdfast_levels) }}"
+    holdfast_key_files: "{{ holdfast_merged | holdfast_key_files(holdfast_cluster, holdfast_files) }}"
 
 - name: Decide what the node needs
   ansible.builtin.set_fact:
-    holdfast_plan: "{{ holdfast_found | holdfast_decide(holdfast_text, holdfast_version.stdout, holdfast_status) }}"
+    holdfast_plan: >-
+      {{ holdfast_found | holdfast_decide(holdfast_text, holdfast_version.stdout, holdfast_status, holdfast_change, holdfast_keys) }}
 
 - name: Report drift
   ansible.builtin.debug:

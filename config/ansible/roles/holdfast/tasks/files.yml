@@ -20,7 +20,7 @@
     mode: "0644"
 
 - name: Install the node's certificate and key
-  when: not holdfast_found.has_certificates
+  when: not holdfast_found.has_certificates or holdfast_keys.needs_bundle
   block:
     - name: Copy the bundle
       ansible.builtin.copy:
@@ -41,3 +41,13 @@
         path: "{{ holdfast_etc }}/bundle.tar"
         state: absent
       diff: false
+
+- name: Copy the key files
+  ansible.builtin.copy:
+    src: "{{ holdfast_cluster.directory }}/{{ item }}"
+    dest: "{{ holdfast_etc }}/{{ item }}"
+    group: holdfast
+    mode: "0640"
+  loop: "{{ holdfast_keys.stale }}"
+  diff: false
+  no_log: true

@@ -6,6 +6,26 @@
 - name: Prepare the controller
   ansible.builtin.import_tasks: controller.yml
 
+- name: Derive the DNS records and the firewall's rules
+  delegate_to: localhost
+  become: false
+  run_once: true
+  when: holdfast_home != ''
+  block:
+    - name: Write them for the inventory's addresses
+      ansible.builtin.command:
+        argv: "{{ [holdfast_program, 'inventory', holdfast_home | expanduser] + (['--dry-run'] if ansible_check_mode else []) }}"
+      check_mode: false
+      register: holdfast_derived
+      changed_when: holdfast_derived.stdout != ''
+      # The package of a rollback may be older than the command.
+      failed_when: holdfast_derived.rc != 0 and 'unrecognized subcommand' not in holdfast_derived.stderr
+
+    - name: Show what has changed
+      ansible.builtin.debug:
+        msg: "{{ holdfast_derived.stdout }}"
+      when: holdfast_derived.stdout != ''
+
 - name: Compare each node with the inventory
   ansible.builtin.import_tasks: compare.yml
 
@@ -20,6 +40,45 @@
 - name: Install and start nodes that do not run
   ansible.builtin.include_tasks: start.yml
   when: holdfast_plan.action == 'start' and not ansible_check_mode
+
+- name: Change the members
+  ansible.builtin.include_tasks: members.yml
+  when: not ansible_check_mode
+
+- name: Compare the firewall's rules
+  ansible.builtin.include_tasks: firewall.yml
+  when: ansible_check_mode and holdfast_firewall != '' and holdfast_found.version != ''
+
+- name: Wait for the nodes that were started
+  ansible.builtin.include_tasks: started.yml
+  when: holdfast_plan.action == 'start' and not ansible_check_mode
+
+- name: Have a moved node's certificate name its new address
+  ansible.builtin.include_tasks: renew.yml
+  when:
+    - not ansible_check_mode
+    - holdfast_own_change == 'move' or holdfast_status.warnings | default([]) | join is search('pki renew --node %s`' % holdfast_id)
+
+# Commands and stores find the cluster by these.
+- name: Update the controller's copy of the node file
+  ansible.builtin.copy:
+    content: "{{ holdfast_text }}"
+    dest: "{{ holdfast_copy }}"
+    mode: "0644"
+  delegate_to: localhost
+  become: false
+  diff: false
+  when: holdfast_own_change == 'add' or holdfast_copy | holdfast_is_copy_outdated(holdfast_text)
+  vars:
+    holdfast_copy: "{{ holdfast_cluster.directory }}/node-{{ holdfast_id }}.toml"
+
+- name: List the clusters whose keys are of an earlier generation
+  ansible.builtin.set_fact:
+    holdfast_rotated: "{{ [] if holdfast_restore | bool else holdfast_clusters | holdfast_to_rotate(holdfast_key_generation) }}"
+
+- name: Rotate the keys
+  ansible.builtin.include_tasks: rotate.yml
+  when: holdfast_rotated | length > 0
 
 - name: Put the nodes in order
   ansible.builtin.add_host:

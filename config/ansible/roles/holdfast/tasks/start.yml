@@ -1,5 +1,54 @@
 ---
 # Handles nodes that serve nobody. They need no drain, and a new cluster forms only when all run.
+- name: Take a moved node out of service
+  when: holdfast_own_change == 'move'
+  block:
+    # It may no longer answer at its former address.
+    - name: Drain the moved node
+      ansible.builtin.command:
+        argv: ["{{ holdfast_program }}", node, drain, "{{ holdfast_id }}", --config, "{{ holdfast_cluster.config }}"]
+      delegate_to: localhost
+      become: false
+      register: holdfast_drained
+      changed_when: holdfast_drained.rc == 0
+      failed_when: false
+
+    - name: Stop the moved node
+      ansible.builtin.systemd_service:
+        name: holdfast
+        state: stopped
+
+    - name: Give the cluster its new address
+      ansible.builtin.command:
+        argv: >-
+          {{ [holdfast_program, 'cluster', 'update', holdfast_id | string, '--config', holdfast_cluster.config]
+            + holdfast_member | holdfast_address_options + holdfast_member | holdfast_label_options }}
+      delegate_to: localhost
+      become: false
+      register: holdfast_look
+      # The other nodes may still be electing a leader.
+      until: holdfast_look.rc == 0
+      retries: 10
+      delay: 2
+      changed_when: true
+
+# The comparison has refused a machine on which that node has ever served.
+- name: Clear what the former node's refused starts have left
+  when: holdfast_own_change == 'add' and holdfast_found | holdfast_is_of_other_node(holdfast_text)
+  block:
+    - name: Stop the former node
+      ansible.builtin.systemd_service:
+        name: holdfast
+        state: stopped
+
+    - name: Move its files to a folder of their own
+      ansible.builtin.shell:
+        cmd: >-
+          folder=$(mktemp -d former.XXXX) &&
+          find . -mindepth 1 -maxdepth 1 ! -name 'former.*' ! -name lost+found -exec mv -t "$folder" {} +
+        chdir: "{{ holdfast_merged.node.data_dir | default('/var/lib/holdfast') }}"
+      changed_when: true
+
 - name: Install Holdfast
   ansible.builtin.import_tasks: package.yml
   when: holdfast_found.version != holdfast_version.stdout
@@ -24,28 +73,3 @@
     state: restarted
     enabled: true
     no_block: true
-
-- name: See the node start
-  block:
-    - name: Wait until the node is healthy
-      ansible.builtin.command:
-        argv: ["{{ holdfast_program }}", status, --json, --config, "{{ holdfast_cluster.config }}"]
-      delegate_to: localhost
-      become: false
-      register: holdfast_look
-      until: holdfast_look.stdout | holdfast_is_healthy(holdfast_member.id)
-      retries: "{{ holdfast_retries }}"
-      delay: 2
-      changed_when: false
-  rescue:
-    - name: Say why it has not
-      ansible.builtin.include_tasks: fail_with_journal.yml
-      vars:
-        holdfast_failure: The node did not become healthy
-        holdfast_failed_unit: holdfast
-
-- name: Clear the unfinished change
-  ansible.builtin.file:
-    path: "{{ holdfast_pending }}"
-    state: absent
-  when: holdfast_found.pending != ''

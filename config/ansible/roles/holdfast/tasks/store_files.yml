@@ -78,9 +78,13 @@
 - name: Run the services
   ansible.builtin.systemd_service:
     name: "{{ item }}"
-    state: "{{ 'restarted' if holdfast_is_new or holdfast_copied is changed or holdfast_written is changed else 'started' }}"
+    state: "{{ ('reloaded' if holdfast_reloads else 'restarted') if holdfast_is_new else 'started' }}"
     enabled: true
   loop: [holdfast-logs, prometheus-alertmanager, prometheus, holdfast-backup.timer]
   when: not ansible_check_mode
   vars:
-    holdfast_is_new: "{{ holdfast_found.pending != holdfast_digest }}"
+    holdfast_is_new: "{{ holdfast_found.pending != holdfast_digest or holdfast_copied is changed or holdfast_written is changed }}"
+    # After a restart, Prometheus would alert about a node's former address for five minutes.
+    holdfast_reloads: >-
+      {{ item == 'prometheus' and holdfast_found.pending != ''
+        and holdfast_written.results | selectattr('item.path', 'eq', '/etc/default/prometheus') | first is not changed }}

@@ -107,6 +107,11 @@
       ansible.builtin.fail:
         msg: "The {{ holdfast_plan.action }} of {{ inventory_hostname }} failed, as shown above. It has its former node file."
 
+# The bundle's certificate has none of the successors that were signed in advance.
+- name: Let the node renew itself again
+  ansible.builtin.import_tasks: renew.yml
+  when: holdfast_keys.needs_bundle and holdfast_merged.pki.self_renew | default(false)
+
 - name: Clear the unfinished change
   ansible.builtin.file:
     path: "{{ holdfast_pending }}"

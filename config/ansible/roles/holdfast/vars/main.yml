@@ -19,6 +19,10 @@ holdfast_levels:
   - "{{ holdfast_datacenter_settings }}"
   - "{{ holdfast_node_settings }}"
 holdfast_merged: "{{ holdfast_levels | combine(recursive=true) }}"
+holdfast_own_change: "{{ holdfast_change.kind if holdfast_change.id == holdfast_member.id else '' }}"
+holdfast_keys: >-
+  {{ holdfast_found
+    | holdfast_key_needs(holdfast_merged | holdfast_key_files(holdfast_cluster, holdfast_files), holdfast_cluster, holdfast_status) }}
 holdfast_units: "{{ holdfast_merged | holdfast_scanner_units(holdfast_scanners) }}"
 
 # Each node that this run works on has the fact holdfast_is_done, which is false while a step is unfinished.
