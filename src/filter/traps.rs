@@ -66,7 +66,7 @@ fn write(corpus: &Path, network: &str, source: &Source) -> io::Result<()> {
     }
     message.truncate(MESSAGE_BYTES_MAX);
     let features = String::from(Features::of(&message));
-    if features.len() > FILE_BYTES_MAX {
+    if !(1..=FILE_BYTES_MAX).contains(&features.len()) {
         return Ok(());
     }
     let folder = folder_in(corpus).join(network);

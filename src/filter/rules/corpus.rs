@@ -21,6 +21,7 @@ use futures_util::{StreamExt, stream};
 use holdfast_authentication::header::Header;
 use holdfast_core::text::counted;
 
+use super::examples::FEATURES_EXTENSION;
 use super::folders::Listing;
 use super::forwards;
 use crate::model::features::Features;
@@ -155,6 +156,8 @@ pub struct Summary {
     forwarded: usize,
     /// Forwards that lack their original.
     quoted: usize,
+    /// Files that have only the features of a trap's message.
+    hashed: usize,
     /// The files that are no mail, or have a message that cannot be read.
     unreadable: Vec<PathBuf>,
     left_out: Vec<PathBuf>,
@@ -177,6 +180,13 @@ impl fmt::Display for Summary {
             write!(
                 f,
                 "\n  left out {quoted} without the original; have spam forwarded as an attachment (.eml)"
+            )?;
+        }
+        if self.hashed > 0 {
+            let hashed = counted(self.hashed, "file");
+            write!(
+                f,
+                "\n  left out {hashed} of hashed words from traps, which only automatic training uses"
             )?;
         }
         if !self.left_out.is_empty() {
@@ -220,6 +230,10 @@ impl Corpus {
             let Listing { files, left_out } = Listing::of(root, is_spam);
             let mut summary = Summary { root: root.clone(), is_spam, left_out, ..Summary::default() };
             for path in files {
+                if path.extension().is_some_and(|it| it == FEATURES_EXTENSION) {
+                    summary.hashed += 1;
+                    continue;
+                }
                 let found = samples_in(&path, is_spam, &mut room_bytes);
                 ensure!(
                     !found.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::OutOfMemory),
@@ -322,6 +336,7 @@ mod tests {
             ("spam/4.eml", mail(4)),
             ("spam/5.eml", mail(5)),
             ("spam/5.json", "{}".into()),
+            ("spam/6.features", "AAAB".into()),
         ] {
             fs::create_dir_all(folder.path().join(name).parent().unwrap()).unwrap();
             fs::write(folder.path().join(name), text).unwrap();
