@@ -149,5 +149,8 @@ impl Acme {
 }
 
 fn state_of(settings: &Settings, failure: Option<String>) -> AcmeState {
+    // After a theft, the operator must see that the former key is still served.
+    let has_former_key = settings.stored.iter().any(|it| it.served.is_some() && it.key.is_none());
+    let failure = failure.or(has_former_key.then(|| "it is being ordered for a new key".into()));
     AcmeState { is_missing: settings.stored[KeyKind::Default as usize].served.is_none(), failure }
 }
