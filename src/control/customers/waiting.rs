@@ -84,7 +84,7 @@ impl Caller {
         tx: &mut Transaction<'_>,
         access: &DomainAccess,
     ) -> ServiceResult<String> {
-        let warning = "From now on, mail that your server rejects is returned and erased at once. Some senders take no notice of that.";
+        let warning = "From now on, mail that your server rejects is returned and erased at once. Some senders never read returned mail.";
         if !self.speaks_for_customer() {
             let DomainAccess { customer, domain } = access;
             let text = format!(

@@ -108,7 +108,7 @@ settings! {
         /// Lets the domain's own people read its waiting mail in the panel. Nobody else can.
         34 read_waiting: bool => Some("Read waiting mail"),
         /// The domains whose mail is always encrypted, with their subdomains. Their plaintext is deferred,
-        /// and this domain's mail to them waits for TLS with a valid certificate.
+        /// as are all plaintext bounces. This domain's mail to them waits for TLS with a valid certificate.
         35 tls_partners: TlsPartners => Some("TLS partners"),
     }
 }

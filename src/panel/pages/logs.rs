@@ -140,7 +140,7 @@ fn row(cx: &Context, item: &LogItem) -> Vec<Markup> {
         p { @if item.put_off { (ui::badge(Tone::Warn, "Deferred")) } @else { (badge(item.outcome)) } }
         @if let Some(word) = &item.reason {
             p.small {
-                (if word == "tls_partner" { "Not encrypted, although from a TLS partner" } else { Measure::of_refusal(word).label() }) ". " @if item.put_off { "The sender was told to try again. " }
+                (if word == "tls_partner" { "Not encrypted, as TLS partners and bounces must be" } else { Measure::of_refusal(word).label() }) ". " @if item.put_off { "The sender was told to try again. " }
                 @if word == "unknown_mailbox" && may(cx, Permission::MailboxesChange) {
                     a href={ (domain_path(cx, item)) "/mailboxes" } { "Add the mailbox" }
                 }

@@ -35,8 +35,9 @@ async fn show(cx: Context) -> PageResult {
         ul {
             li { "Mail from a partner that is not encrypted waits at their server, which tries again for some days and then returns it." }
             li { "Mail that you send to a partner through us waits until its server encrypts, with a valid certificate." }
+            li { "Bounces and some automatic replies name no sender, so they must be encrypted whoever sends them." }
         }
-        p.small.muted { "If a partner sends through a mailing service, list that service's domain too: we go by the envelope sender, which the log shows. Their delivery reports have none, and are not covered." }
+        p.small.muted { "If a partner sends through a mailing service, list that service's domain too: we go by the envelope sender, which the log shows." }
     };
     let body = html! {
         @if !partners.is_empty() && matches!(settings.tls, TlsPolicy::None | TlsPolicy::Opportunistic) {
@@ -93,7 +94,7 @@ fn review(
         @for partner in partners { (ui::card(&partner.domain, ui::facts(vec![("Mail from them", incoming(partner)), ("Mail to them", outgoing(partner))]))) }
         @if !partners.is_empty() {
             (ui::card("Bounces", html! {
-                p { "A bounce does not say who sent it, and may quote your mail. So every bounce must arrive encrypted, whoever sends it. You get none from the few servers that cannot encrypt." }
+                p { "A bounce does not say who sent it, and may quote your mail. So every bounce must arrive encrypted, whoever sends it. That includes some automatic replies. You get none from the few servers that cannot encrypt." }
             }))
         }
         @if !unchecked.is_empty() {

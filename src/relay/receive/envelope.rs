@@ -24,12 +24,13 @@ pub(super) fn envelope(
 ) -> Envelope {
     let accepted = &transaction.recipients;
     let with_dsn = accepted.iter().enumerate().filter(|(_, accepted)| !accepted.dsn.is_empty());
-    let listener_requires_tls = context.outbound_tls == OutboundTls::Require;
+    let needs_tls = context.outbound_tls == OutboundTls::Require
+        || accepted.iter().any(|to| to.right == RelayRight::Return { needs_tls: true });
     // REQUIRETLS overrides a `TLS-Required: No` header (RFC 8689 §3).
     let tls = match transaction.parameters.require_tls {
-        true if listener_requires_tls => TlsRequest::Strict,
+        true if needs_tls => TlsRequest::Strict,
         true => TlsRequest::Required,
-        false if listener_requires_tls => TlsRequest::Encrypted,
+        false if needs_tls => TlsRequest::Encrypted,
         false if header.waives_tls && context.keeps_extensions() => TlsRequest::Waived,
         false => TlsRequest::None,
     };
@@ -62,7 +63,7 @@ pub(super) fn envelope(
         confidential: client.settings.require_tls
             || context.implicit_tls
             || transaction.parameters.require_tls
-            || listener_requires_tls,
+            || needs_tls,
         extensions,
     }
 }

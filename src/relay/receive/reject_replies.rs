@@ -45,11 +45,11 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
             let text = format!("<{}>: Your domain is a TLS partner; use STARTTLS", address_for_log(mailbox));
             Reply::new(451, "4.7.10", &text)
         }
-        // Cause: The recipient's domain has TLS partners, and the bounce may be theirs. Remedy: Turn on
-        // STARTTLS in the client, which tries again.
+        // Cause: The bounce may come from a TLS partner, or quote its mail. Remedy: Turn on STARTTLS in
+        // the client, which tries again.
         RejectReason::BounceUnencrypted => {
             let text =
-                format!("<{}>: Bounces to this domain need TLS; use STARTTLS", address_for_log(mailbox));
+                format!("<{}>: Bounces to this address need TLS; use STARTTLS", address_for_log(mailbox));
             Reply::new(451, "4.7.10", &text)
         }
         // Cause: The route greylists, and the client is new. Remedy: The client retries. If that

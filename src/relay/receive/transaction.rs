@@ -43,6 +43,6 @@ pub struct Transaction {
 impl Transaction {
     /// True if it brings a bounce to one of our SRS addresses.
     pub(super) fn is_return(&self) -> bool {
-        self.recipients.iter().any(|to| to.right == RelayRight::Return)
+        self.recipients.iter().any(|to| matches!(to.right, RelayRight::Return { .. }))
     }
 }

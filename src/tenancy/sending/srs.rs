@@ -7,6 +7,9 @@
 //! Such an address takes mail only from the null sender. Each node passes on 50 bounces an hour to
 //! one outside sender, and defers the rest. For an original sender in a domain that we serve, that
 //! domain's rules for incoming mail apply instead.
+//!
+//! If the message came from a TLS partner or went to one, DAY has a leading zero, which earlier
+//! versions ignore. Its bounce may quote it, and so travels only encrypted.
 
 use data_encoding::BASE32_NOPAD;
 use holdfast_core::smtp::address::Mailbox;
@@ -44,6 +47,11 @@ pub fn has_form(address: &Mailbox) -> bool {
     address.local().contains("0=") && split(&address.to_string()).is_some()
 }
 
+/// True if a bounce to `address`, which must be one of ours, needs TLS.
+pub fn needs_tls(address: &Mailbox) -> bool {
+    split(&address.to_string()).is_some_and(|(_, day, _)| day.starts_with('0'))
+}
+
 impl Srs {
     /// Reads the key; `None` until the cluster has one.
     pub fn of(view: &View<'_>) -> Option<Srs> {
@@ -57,9 +65,11 @@ impl Srs {
     }
 
     /// Rewrites `sender`. Returns `None` if the result is too long, or no address.
-    pub fn rewrite(&self, sender: &Mailbox, host: &str) -> Option<Mailbox> {
-        let sender = self.original(sender).unwrap_or_else(|| sender.clone());
-        let day = format!("{:x}", self.today);
+    pub fn rewrite(&self, sender: &Mailbox, host: &str, is_for_partner: bool) -> Option<Mailbox> {
+        let original = self.original(sender);
+        let mark = if is_for_partner || original.is_some() && needs_tls(sender) { "0" } else { "" };
+        let sender = original.unwrap_or_else(|| sender.clone());
+        let day = format!("{mark}{:x}", self.today);
         let (quote, local) = unquote(sender.local());
         let hash = self.hash(&day, &sender.to_string());
         let domain = LITERAL_MARKS
@@ -94,18 +104,23 @@ mod tests {
         for local in ["ann", "o'neil+7=x", "\"front@ desk\"", "jörg", "srs0=abcd=tt=far.example=eve"] {
             let sender = parse(&format!("{local}@lab.example"));
             let ours = srs("a", 20_000);
-            let address = ours.rewrite(&sender, "mx.example").unwrap();
+            let address = ours.rewrite(&sender, "mx.example", false).unwrap();
             assert!(has_form(&address));
-            assert_eq!(ours.rewrite(&address, "mx.example"), Some(address.clone()), "forwarded twice");
+            assert_eq!(ours.rewrite(&address, "mx.example", false), Some(address.clone()), "forwarded twice");
             assert_eq!(ours.original(&parse(&address.to_string().to_lowercase())), Some(sender.clone()));
             assert_eq!(ours.original(&parse(&address.to_string().replace("lab.", "lob."))), None);
             let found = [("a", 20_045), ("a", 20_046), ("b", 20_000)]
                 .map(|(key, day)| srs(key, day).recent_original(&address));
-            assert_eq!(found, [Some(sender), None, None]);
+            assert_eq!(found, [Some(sender.clone()), None, None]);
+            let marked = ours.rewrite(&sender, "mx.example", true).unwrap();
+            let again = ours.rewrite(&marked, "mx.example", false).unwrap();
+            assert_eq!([&address, &marked, &again].map(needs_tls), [false, true, true]);
+            assert_eq!(ours.recent_original(&marked), Some(sender));
+            assert_eq!(ours.original(&parse(&marked.to_string().replace("=04e20=", "=4e20="))), None);
         }
         for sender in ["ups@[192.0.2.7]", "ups@[IPv6:2001:db8::7]"].map(parse) {
             let ours = srs("a", 20_000);
-            assert_eq!(ours.original(&ours.rewrite(&sender, "mx.example").unwrap()), Some(sender));
+            assert_eq!(ours.original(&ours.rewrite(&sender, "mx.example", false).unwrap()), Some(sender));
         }
     }
 }

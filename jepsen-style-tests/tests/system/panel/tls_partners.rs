@@ -56,6 +56,18 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     encrypted.send("", ANN, bounce).unwrap();
     let incoming = encrypted.send_as(LAB, ANN).unwrap();
 
+    // The bounce of a partner's forwarded mail comes and goes only encrypted. This server has no TLS.
+    let mut forwarder = panel.credential(&acme, json!({ "forwarding": true })).connect(&panel.nodes, 1);
+    forwarder.send_as(LAB, "max@far.example").unwrap();
+    panel.wait_mail("max@far.example", 0);
+    let commands = panel.server.commands();
+    let srs = commands.iter().flat_map(|it| it.split(['<', '>'])).find(|it| it.starts_with("SRS0=")).unwrap();
+    assert_has(&panel.stranger(1).send("", srs, bounce).unwrap_err(), &["451 4.7.10"]);
+    let returned = encrypted.send("", srs, bounce).unwrap();
+    let is_waiting = || said(&panel, &format!("queue show {returned}")).contains("TLS is required, but");
+    wait_for("the bounce's attempt", PATIENCE, is_waiting);
+    said(&panel, &format!("queue remove {returned} --yes"));
+
     let mut client = panel.credential(&acme, json!({})).connect(&panel.nodes, 1);
     let outgoing = client.send_as(ANN, "kim@lab.example, lee@far.example").unwrap();
     panel.wait_mail("lee@far.example", 0);

@@ -93,7 +93,7 @@ impl Facts<'_> {
         }
         it.answer("Domains' settings", Configured, format!("Of {}, TLS is required of senders for {inbound}, and on delivery for {outbound}. The content filter is on for {filtered}. The customer's own people can read the waiting mail of {readable}.", number(domains.total, "domain|domains")));
         if partners.total > 0 {
-            let text = "Plaintext from these partners is deferred, and mail to them waits for TLS with a valid certificate";
+            let text = "Plaintext from these partners is deferred, as are plaintext bounces. Mail to the partners waits for TLS with a valid certificate";
             it.answer(
                 "TLS partners",
                 Configured,

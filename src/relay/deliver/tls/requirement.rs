@@ -132,7 +132,7 @@ pub fn reason(policy: TlsPolicy, request: TlsRequest, host: HostTlsFacts<'_>) ->
     let of_mail = match request {
         TlsRequest::None => None,
         TlsRequest::Required | TlsRequest::Strict => Some("the message requires TLS"),
-        TlsRequest::Encrypted => Some("its listener's mail never goes in the clear"),
+        TlsRequest::Encrypted => Some("the message never goes in the clear"),
         TlsRequest::Partner => Some("the recipient is a TLS partner"),
         TlsRequest::Waived => Some("the message waives TLS"),
     };
@@ -258,7 +258,7 @@ mod tests {
         use TlsPolicy::{None as Clear, Opportunistic, Require, Verify};
         assert_eq!(of(Clear, TlsRequest::None, &none, None, true, &[]), "policy none");
         let text = of(Require, TlsRequest::Encrypted, &none, None, true, &[]);
-        assert_eq!(text, "policy require; its listener's mail never goes in the clear");
+        assert_eq!(text, "policy require; the message never goes in the clear");
         let text = of(Opportunistic, TlsRequest::Waived, &none, None, true, &[]);
         assert_eq!(text, "policy opportunistic; the message waives TLS; no records; no MTA-STS policy");
         let text = of(Opportunistic, TlsRequest::None, &usable, Some(&sts), true, &[]);

@@ -163,7 +163,11 @@ impl SessionPolicy for ClientPolicy<'_> {
             return Err(RejectReason::Relaying);
         }
         if let Some(original) = self.original_sender(mailbox).filter(|_| sender.0.is_none()) {
-            return self.check_return(&original).map(|()| RelayRight::Return);
+            let needs_tls = srs::needs_tls(mailbox);
+            if needs_tls && self.client.tls.is_none() && !may_relay && !self.is_for_customers() {
+                return Err(RejectReason::BounceUnencrypted);
+            }
+            return self.check_return(&original).map(|()| RelayRight::Return { needs_tls });
         }
         if self.is_for_customers() {
             return self.check_outgoing(sender, mailbox).map(|()| RelayRight::Anywhere);

@@ -22,7 +22,10 @@ pub enum RelayRight {
     /// Its domain needs no route: the client may relay, or the recipient is our postmaster.
     Anywhere,
     /// It is the sender of mail that we have forwarded, and gets a bounce.
-    Return,
+    Return {
+        /// True if that mail came from a TLS partner, or went to one.
+        needs_tls: bool,
+    },
 }
 
 /// The reason for rejecting a recipient.

@@ -671,7 +671,7 @@ impl Session {
                 // A route for the name itself goes first.
                 Err(RejectReason::Relaying | RejectReason::NoDomain) if is_ours(&mailbox) => None,
                 Ok(RelayRight::Anywhere) if is_ours(&mailbox) && reaches_postmaster() => None,
-                Ok(right @ RelayRight::Return) => {
+                Ok(right @ RelayRight::Return { .. }) => {
                     Some((policy.original_sender(&mailbox).unwrap_or(mailbox), right))
                 }
                 Ok(right) => Some((mailbox, right)),
@@ -710,7 +710,11 @@ impl Session {
             let orcpt = dsn.orcpt.as_ref().map_or(0, String::len);
             *recipient_bytes += mailbox.local().len() + mailbox.domain().len() + orcpt;
             // NOTIFY=NEVER puts a bounce under the bounds of our own notices.
-            let notify = if right == RelayRight::Return { Some(Default::default()) } else { dsn.notify };
+            let notify = if matches!(right, RelayRight::Return { .. }) {
+                Some(Default::default())
+            } else {
+                dsn.notify
+            };
             let owner = policy.owner_of(mailbox.domain());
             let dsn = DsnRecipientOptions { notify, ..dsn };
             recipients.push(AcceptedRecipient { mailbox, right, owner, dsn });

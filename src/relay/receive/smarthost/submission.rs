@@ -23,6 +23,7 @@ use holdfast_tenancy::sending::applicant::Applicant;
 use holdfast_tenancy::sending::denial::Denial;
 use holdfast_tenancy::sending::grant::{Claim, Grant, Rights, domain_of};
 use holdfast_tenancy::sending::srs::Srs;
+use holdfast_tenancy::tls_partner;
 
 use super::borrowing::UnderWay;
 use super::gate::Smarthost;
@@ -164,10 +165,16 @@ impl Submission {
                     signatures.iter().any(|it| is_aligned(&it.domain) && it.verdict == Verdict::TempError);
                 return Err(if is_unsure { Denial::Unsure } else { Denial::ServiceAuthor });
             }
+            let is_partner = |other: &Mailbox| {
+                let outgoing = Some(&grant.outgoing);
+                tls_partner::of_outgoing(rights.view.queue(), &transaction.sender, outgoing, other.domain())
+                    .is_some()
+            };
             let rewrite = |it| {
+                let mut parties = transaction.recipients.iter().map(|to| &to.mailbox).chain([it]);
                 Srs::of(rights.view)
                     .ok_or(Denial::Unsure)?
-                    .rewrite(it, &smarthost.srs_host)
+                    .rewrite(it, &smarthost.srs_host, parties.any(is_partner))
                     .ok_or(Denial::UnfitSender)
             };
             let rewritten =
