@@ -142,11 +142,11 @@ impl Inbox for Sink {
         true
     }
 
-    fn deliver(&self, recipients: &[String], message: &[u8]) {
+    fn deliver(&self, _: &[String], message: &[u8]) {
         if self.prints.load(Ordering::Relaxed) {
-            let text = format!("--- to {}\n{}", recipients.join(", "), String::from_utf8_lossy(message));
+            let text = String::from_utf8_lossy(message);
             // A sender must not control the terminal.
-            println!("{}", text.replace(|it: char| it.is_control() && !"\n\t".contains(it), ""));
+            println!("---\n{}", text.replace(|it: char| it.is_control() && !"\n\t".contains(it), ""));
         }
         let mut arrivals = lock(&self.arrivals);
         arrivals.messages += 1;

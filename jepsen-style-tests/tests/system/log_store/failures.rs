@@ -176,3 +176,24 @@ fn a_new_store_is_working_only_once_it_has_all_old_activity() {
     // In a day's first hour, the day before is open, and its four entries repeat.
     assert!((5793..=5797).contains(&count(&store)), "a new disk archives no day again");
 }
+
+#[test]
+fn a_store_leaves_its_reserve_free_warns_before_that_and_loses_no_row() {
+    let Some(disk) = SmallDisk::new(64) else { return };
+    let (panel, acme, _) = start(&|_, text| text);
+    let Some(mut store) = LogStore::prepare("vault", &[&panel.nodes], "reserve = \"12MiB\"") else { return };
+    std::os::unix::fs::symlink(disk.path(), store.path("store")).unwrap();
+    store.start();
+    store.wait_working(&panel.nodes);
+    let filler = std::fs::File::options().write(true).open(disk.fill()).unwrap();
+    let free = |mib: u64| filler.set_len(filler.metadata().unwrap().len() - (mib << 20)).unwrap();
+    free(8);
+    let sent = [relay(&panel, &["ann@acme.example"])];
+    store.wait_status(&panel.nodes, "writing: only");
+    free(14);
+    wait_for("its writes", PATIENCE, || !said(&panel, "logs status").contains("writing:"));
+    store.wait_status(&panel.nodes, "its disk: only");
+    free(14);
+    store.wait_working(&panel.nodes);
+    assert_eq!(deliveries(&store.export(&panel.nodes, &acme.id)), sent);
+}

@@ -1,12 +1,16 @@
 //! `holdfast bench`. No rate is judged.
 
-use std::process::Output;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Output, Stdio};
 
+use jepsen_style_tests::panel::smarthost::Submitter;
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::run::nodes::{Nodes, holdfast};
+use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
+use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::free_port;
 use serde_json::Value;
 
+use super::monitoring::Background;
 use super::{NOWHERE, TIMEOUT, assert_fails, said};
 
 fn bench(words: &str) -> Output {
@@ -58,4 +62,17 @@ fn the_ceiling_needs_no_server_and_bad_options_are_named() {
     assert_fails(&bench(&format!("send --to {NOWHERE} --messages 5")), NOWHERE);
     assert_fails(&bench("send --to localhost"), "has no port; write localhost:25");
     assert_fails(&bench("ceiling --size 30MiB --connections 4000"), "lower one");
+}
+
+#[test]
+fn the_sink_prints_a_message_without_its_control_characters() {
+    let address = format!("127.0.0.1:{}", free_port());
+    let mut command = Command::new(binary());
+    command.args(["bench", "sink", "--print", "--listen", &address]).stdout(Stdio::piped());
+    let mut sink = Background(command.spawn().unwrap());
+    let mut lines = BufReader::new(sink.0.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.next().unwrap().contains(&address));
+    let mut client = Submitter(Client::connect(1, &address).unwrap());
+    client.send("a@b.example", "c@d.example", "Subject: Hello\r\n\r\n\x1b[2JIt works.\r\n").unwrap();
+    assert_eq!(Vec::from_iter(lines.take(4)), ["---", "Subject: Hello", "", "[2JIt works."]);
 }
