@@ -136,10 +136,10 @@ async fn boot(
     let config = raft_config(&settings);
     let mut node = StartingNode::new(settings, machine, began)?;
     let (log, recovered) = node.open_log().await?;
-    let Recovered { pristine, ambiguous_tail, summarized, .. } = recovered;
-    if summarized > 0 {
+    let Recovered { pristine, ambiguous_tail, summarized, folded, .. } = recovered;
+    if summarized + folded > 0 {
         let took_ms = clock::now().duration_since(began).as_millis() as u64;
-        tracing::info!(segments = summarized, took_ms, "the log was opened from summaries");
+        tracing::info!(segments = summarized, folded, took_ms, "the log was opened from summaries");
     }
     let found = FoundLog {
         pristine,

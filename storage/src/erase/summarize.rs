@@ -73,7 +73,7 @@ impl Summarizer {
         let keys = inner.options.keys.of_segment(id);
         let Ok((records, holes)) = read_records(&*file, &keys, end) else { return Ok(true) };
         let is_whole = holes.is_empty() && records.last().is_some_and(|last| last.batch_end() == end);
-        let Some(summary) = Summary::of(&*file, end, records, &erased, floor).filter(|_| is_whole) else {
+        let Some(summary) = Summary::of(&*file, end, &records, &erased, floor).filter(|_| is_whole) else {
             return Ok(true);
         };
         // The summary omits entries, so the floor above them must be durable first.

@@ -14,13 +14,14 @@
 //! | `load` | the writer's load, to which background work gives way |
 //! | `zeroing` | clearing spare segments in the background |
 //! | `open`, `salvage` | start from an intact or a damaged directory |
-//! | `recovery`, `scan` | first step of a start: parse one segment, classify the faults of all |
+//! | `recovery`, `folding`, `scan` | first step of a start: parse one segment, summarize it, classify the faults of all |
 //! | `replay`, `replay_rows`, `opened` | last steps of a start: rebuild the state, update the superblock |
 //! | `dump`, `forensics`, `offline` | read-only inspection |
 
 mod batch;
 mod checkpoint;
 pub mod dump;
+mod folding;
 pub mod forensics;
 mod heads;
 pub(crate) mod load;

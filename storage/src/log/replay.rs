@@ -36,6 +36,8 @@ pub struct Recovered {
     pub kept: Option<LogIndex>,
     /// Number of segments that were not read, because they have a summary.
     pub summarized: usize,
+    /// Number of segments that were read, and summarized in memory.
+    pub folded: usize,
 }
 
 /// Replays `records` in order, and `summaries`, into `state`, which already lists their segments.
@@ -232,7 +234,8 @@ impl Replay {
         mut summaries: Vec<Locations>,
         state: &mut LogState,
     ) -> Result<(LogHeads, Recovered), OpenError> {
-        let summarized = summaries.len();
+        let summarized = state.segments.values().filter(|segment| segment.has_summary).count();
+        let folded = summaries.len() - summarized;
         state.next_ticket = SUMMARY_TICKET;
         self.restore_entries(state)?;
         summaries.iter_mut().for_each(|summary| adopt_bodies(summary, state));
@@ -252,6 +255,7 @@ impl Replay {
             doubt: state.may_have_acknowledged,
             kept: if state.slots.is_empty() && state.floor.is_none() { self.kept } else { None },
             summarized,
+            folded,
         };
         Ok((self.heads, recovered))
     }

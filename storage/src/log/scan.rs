@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::folding::Folding;
 use super::recovery::{self, FoundRecord, Scan, TailVerdict, decode};
 use super::state::{LogState, Segment};
 use super::summary::{Locations, Summary};
@@ -23,7 +24,7 @@ const UNREADABLE_STEP_BYTES: usize = BLOCK_BYTES as usize;
 /// The records of all segments in order, and the faults found among them.
 pub(super) struct Scanned {
     pub(super) records: Vec<FoundRecord>,
-    /// The bodies and rows of the segments that were not read. `records` has their other records.
+    /// The bodies and rows of the segments that a summary stands for. `records` has their other records.
     pub(super) summaries: Vec<Locations>,
     /// End of the log: the newest segment and its next free block.
     pub(super) end: (SegmentId, u32),
@@ -141,12 +142,11 @@ pub(super) fn scan_all(
     ends: &SyncedEnds,
     state: &mut LogState,
 ) -> Result<Scanned, OpenError> {
-    let (scans, _) = scan_segments(disk, keys, contents, &SyncedEnds::new(), state)?;
-    classify(scans, ends, state)
+    classify(scan_segments(disk, keys, contents, None, state)?, ends, state)
 }
 
-/// Scans like [`scan_all`], but skips the segments that have a summary. Returns `None` if the log
-/// has been salvaged, because summaries do not show what a salvage has voided.
+/// Scans like [`scan_all`], but skips the segments that have a summary, and folds the others. Returns
+/// `None` if the log has been salvaged, because summaries do not show what a salvage has voided.
 pub(super) fn scan_with_summaries(
     disk: &dyn Disk,
     keys: &Keyring,
@@ -154,15 +154,15 @@ pub(super) fn scan_with_summaries(
     ends: &SyncedEnds,
     state: &mut LogState,
 ) -> Result<Option<Scanned>, OpenError> {
-    let (scans, summaries) = scan_segments(disk, keys, contents, ends, state)?;
+    let (scans, summaries) = scan_segments(disk, keys, contents, Some(ends), state)?;
     if last_salvage(&scans)? != SegmentId(0) && !summaries.is_empty() {
         return Ok(None);
     }
-    Ok(Some(Scanned { summaries, ..classify(scans, ends, state)? }))
+    classify((scans, summaries), ends, state).map(Some)
 }
 
 fn classify(
-    mut scans: Vec<(SegmentId, Scan)>,
+    (mut scans, summaries): Scans,
     ends: &SyncedEnds,
     state: &mut LogState,
 ) -> Result<Scanned, OpenError> {
@@ -180,7 +180,7 @@ fn classify(
     let counts_from = last_salvage(&scans)?;
     let mut scanned = Scanned {
         records: Vec::new(),
-        summaries: Vec::new(),
+        summaries,
         end: (newest, 0),
         mark,
         cut: cut.map(|(at, _)| at),
@@ -226,7 +226,9 @@ fn classify(
         if let Some(segment) = state.segments.get_mut(&id) {
             segment.end = scan.end;
             segment.erased = erased.clone();
-            if let Some(ranges) = again.get(&id).filter(|_| segment.has_summary) {
+            if let Some(ranges) = again.get(&id)
+                && scanned.summaries.iter().any(|summary| summary.segment == id)
+            {
                 scanned.redo.insert(id, ranges.clone());
             }
         }
@@ -236,45 +238,51 @@ fn classify(
     Ok(scanned)
 }
 
-/// Each segment with its id, and the locations of those that were not read.
+/// Each segment with its id, and the locations of those that a summary stands for.
 type Scans = (Vec<(SegmentId, Scan)>, Vec<Locations>);
 
-/// Scans each segment that the superblock lists, and adds those with a file to `state`. A summary
-/// stands in for its segment if that ends where `summarized` says.
+/// Scans each segment that the superblock lists, and adds those with a file to `state`. With
+/// `summarized`, a summary stands in for its segment if that ends there, and others are folded.
 fn scan_segments(
     disk: &dyn Disk,
     keys: &Keyring,
     contents: &SuperblockContents,
-    summarized: &SyncedEnds,
+    summarized: Option<&SyncedEnds>,
     state: &mut LogState,
 ) -> Result<Scans, OpenError> {
     let (mut scans, mut summaries) = Scans::default();
-    for (id, slot) in &contents.segments {
+    let mut folding = summarized.map(|_| Folding::default());
+    for (id, slot) in contents.segments.iter().rev() {
         let name = super::segment::file_name(*slot);
-        let scan = match disk.open(&name) {
-            Ok(file) => {
-                let own_keys = keys.of_segment(*id);
-                let end = summarized.get(id).filter(|_| *id != contents.newest);
-                let (scan, summary) =
-                    end.and_then(|end| Summary::load(disk, &own_keys, &*file, *end)).unzip();
-                let scan = scan.unwrap_or_else(|| scan_file(&*file, &own_keys, contents.segment_bytes));
-                let mut segment = Segment::new(*slot, file);
-                segment.has_summary = summary.is_some();
-                summaries.extend(summary);
-                segment.end = scan.end;
-                segment.other_key = scan.records.iter().any(|found| found.key != keys.active_key());
-                state.segments.insert(*id, segment);
-                scan
-            }
+        let file = match disk.open(&name) {
+            Ok(file) => file,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                Scan::missing(*id, contents.segment_bytes as u32)
+                scans.push((*id, Scan::missing(*id, contents.segment_bytes as u32)));
+                continue;
             }
             Err(error) => {
                 return Err(OpenError::Io { what: format!("opening {}/{name}", disk.name()), error });
             }
         };
-        scans.push((*id, scan));
+        let own_keys = keys.of_segment(*id);
+        let end = summarized.and_then(|ends| ends.get(id)).filter(|_| *id != contents.newest);
+        let (scan, stored) = end.and_then(|end| Summary::load(disk, &own_keys, &*file, *end)).unzip();
+        let scan = scan.unwrap_or_else(|| scan_file(&*file, &own_keys, contents.segment_bytes));
+        let folded = folding.as_mut().and_then(|folding| {
+            folding.note(&scan);
+            folding.fold(&scan, stored.is_none().then_some(&*file))
+        });
+        let mut segment = Segment::new(*slot, file);
+        segment.has_summary = stored.is_some();
+        segment.end = scan.end;
+        segment.other_key = scan.records.iter().any(|found| found.key != keys.active_key());
+        state.segments.insert(*id, segment);
+        let (short_scan, folded) = folded.unzip();
+        scans.push((*id, short_scan.unwrap_or(scan)));
+        summaries.extend(stored.or(folded));
     }
+    scans.reverse();
+    summaries.reverse();
     Ok((scans, summaries))
 }
 

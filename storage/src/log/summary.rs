@@ -21,7 +21,7 @@ use super::recovery::{FoundRecord, Scan};
 use super::state::{LiveBody, RowPlace, Ticket};
 use crate::codec::{self, TABLE_PART_BYTES};
 use crate::disk::{Disk, DiskFile};
-use crate::encryption::SegmentKeys;
+use crate::encryption::{KeyId, SegmentKeys};
 use crate::erase::plan;
 use crate::packed::{Columns, PAGE_ITEMS, Page};
 use crate::position::{Location, LogIndex, LogPosition, SegmentId, Term};
@@ -106,7 +106,7 @@ impl Summary {
     pub(crate) fn of(
         file: &dyn DiskFile,
         end: u32,
-        records: Vec<FoundRecord>,
+        records: &[FoundRecord],
         erased: &[plan::Range],
         floor: Option<LogIndex>,
     ) -> Option<Summary> {
@@ -116,7 +116,7 @@ impl Summary {
         let mut all_rows = Vec::new();
         let mut checkpoints = BTreeSet::new();
         for found in records {
-            let FoundRecord { kind, at, location, .. } = found;
+            let FoundRecord { kind, at, location, .. } = *found;
             if matches!(kind, Kind::Row | Kind::Gone | Kind::Table) {
                 checkpoints.insert(at.index.0);
             }
@@ -126,7 +126,7 @@ impl Summary {
                 Kind::Entry | Kind::Body => bodies.push((at.index, (SUMMARY_TICKET, Some(location)))),
                 Kind::Row => all_rows.push(found.row()?),
                 Kind::Mark | Kind::Committed | Kind::Table | Kind::CheckpointEnd => {}
-                _ => kept.push((kind as u8, at, location, found.head.into())),
+                _ => kept.push((kind as u8, at, location, found.head.to_vec())),
             }
         }
         bodies.sort_by_key(|(index, _)| *index);
@@ -173,19 +173,23 @@ impl Summary {
         segment_file: &dyn DiskFile,
         end: u32,
     ) -> Option<(Scan, Locations)> {
-        let segment = keys.segment();
-        let key = keys.active_key();
-        let encoded = read_heads(&*disk.open(&file_name(segment)).ok()?, keys)?;
-        let (summarized_end, last_header, records, locations): (u32, LastHeader, Vec<KeptRecord>, _) =
+        let encoded = read_heads(&*disk.open(&file_name(keys.segment())).ok()?, keys)?;
+        let (summarized_end, last_header, records, locations): (u32, LastHeader, _, _) =
             codec::decode_large("summary", &encoded).ok()?;
         if summarized_end != end || header_at(segment_file, last_header.0)? != last_header {
             return None;
         }
+        Summary { end, last_header, records, locations }.unpack(keys.active_key())
+    }
+
+    /// Returns the kept records, which count as encrypted by `key`, and the locations.
+    pub(super) fn unpack(self, key: Option<KeyId>) -> Option<(Scan, Locations)> {
+        let Summary { end, records, locations, .. } = self;
         let found = |(kind, at, location, head): KeptRecord| {
             Some(FoundRecord { key, ..FoundRecord::without_body(Kind::parse(kind)?, at, location, head) })
         };
         let records = records.into_iter().map(found).collect::<Option<_>>()?;
-        Some((Scan { segment, records, end, holes: Vec::new(), last_batch: 0 }, locations))
+        Some((Scan { segment: locations.segment, records, end, holes: Vec::new(), last_batch: 0 }, locations))
     }
 }
 

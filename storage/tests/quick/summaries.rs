@@ -94,6 +94,16 @@ impl Queue {
         Ok(recovered.summarized)
     }
 
+    /// Restarts without summary files, and returns the number of segments that were folded.
+    fn restart_folding(&mut self) -> usize {
+        self.log = None;
+        summaries(&self.disk).iter().for_each(|name| self.disk.remove(name).unwrap());
+        let (log, recovered) =
+            Log::open(Arc::new(self.disk.clone()), identity(), self.options.clone()).unwrap();
+        self.log = Some(log);
+        recovered.folded
+    }
+
     /// Cuts the power after `steps` more operations of the disk.
     fn crash(&mut self, steps: u64) {
         self.disk.power_off_in(steps);
@@ -186,7 +196,11 @@ impl Queue {
             }
             Step::Crash { steps } => {
                 self.crash(steps);
-                self.restart(0).unwrap();
+                if steps % 2 == 0 {
+                    self.restart(0).unwrap();
+                } else {
+                    self.restart_folding();
+                }
                 self.assert_whole();
                 let live = self.rows.keys().map(|key| (LogIndex(*key), ()));
                 self.log().erase_all_but(&BTreeMap::from_iter(live).into(), LogIndex(self.next));
@@ -214,6 +228,9 @@ proptest! {
             queue.assert_whole();
             prop_assert_eq!(&queue.bodies(), &waiting);
         }
+        queue.restart_folding();
+        queue.assert_whole();
+        prop_assert_eq!(&queue.bodies(), &waiting);
         queue.deliver(&waiting);
         until("no summary is left", || summaries(&queue.disk).is_empty());
         until("all mail is erased", || !queue.disk.contains(b"<the body of entry"));
@@ -228,6 +245,21 @@ fn p3_a_body_that_is_erased_after_its_summary_stays_erased() {
     assert!(queue.restart(0).unwrap() >= 3);
     queue.assert_whole();
     assert_eq!(queue.bodies(), queue.every(1));
+}
+
+#[test]
+fn p1_p3_a_large_log_without_summaries_is_folded_and_still_verified() {
+    let mut queue = Queue::summarized(common::options());
+    queue.deliver(&queue.every(3));
+    settle(queue.log());
+    assert!(queue.restart_folding() >= 3);
+    queue.assert_whole();
+    assert_eq!(queue.bodies(), queue.every(1));
+    until("the summaries are written again", || summaries(&queue.disk).len() >= 3);
+    queue.log = None;
+    queue.flip(5, 5000);
+    queue.restart_folding();
+    assert_eq!(queue.log().lost()[0].index, LogIndex(5));
 }
 
 #[test]
