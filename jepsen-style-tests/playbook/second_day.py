@@ -1,6 +1,7 @@
 """Replaces a node, moves one, and rotates all keys: one edit and one run each, while mail flows."""
 
 import json
+import re
 import smtplib
 import ssl
 
@@ -32,6 +33,12 @@ def replace_machine(service: Service) -> None:
     lost, service.nodes[2] = service.nodes[2], service.boot("la4", "192.0.2.14", "2001:db8::14")
     lost.destroy()
     service.nodes[2].wait_booted()
+    file = f"~/fleet/la/inventory/{MACHINES}"
+    service.own.run(f"cp {file} ~/right; sed -i s/192.0.2.13/192.0.2.20/ {file}")
+    service.play(fails_with="are at 192.0.2.20")
+    service.own.run(f"mv ~/right {file}")
+    # An earlier attempt has left a bundle that does not fit.
+    service.own.run(f"holdfast node new 4 --host 192.0.2.99 --in-place-of 3 {CONFIG}")
     change(
         service,
         ("holdfast_id = 3", "holdfast_id = 4"),
@@ -65,6 +72,20 @@ def replace_disk(service: Service) -> None:
     service.play(fails_with="set holdfast_id = 5")
     change(service, ("holdfast_id = 1", "holdfast_id = 5"))
     assert sorted(members(service)) == [2, 4, 5]
+
+
+def replace_store(service: Service) -> None:
+    step("a destroyed archive machine is replaced")
+    lost, service.stores[0] = service.stores[0], service.boot("la-store2", "192.0.2.21")
+    lost.destroy()
+    service.stores[0].wait_booted()
+    wait(lambda: service.own.attempt(f"holdfast logs forget store-la {CONFIG}")[0] == 0, "the archive's absence")
+    change(service, ('holdfast_host = "192.0.2.20"', 'holdfast_host = "192.0.2.21"'))
+
+
+def waiting_dkim_keys(service: Service) -> set[str]:
+    keys = json.loads(service.own.run(f"holdfast dkim show --json {CONFIG}"))["keys"]
+    return {key["value"] for key in keys if key["state"] == "pending"}
 
 
 def public_key(address: str) -> str:
@@ -102,11 +123,14 @@ def check_signing(service: Service, subject: str) -> None:
 
 def rotate_keys(service: Service) -> None:
     step("all keys are rotated")
-    stolen = active_keys(service)
+    service.own.run(f"HOLDFAST_FLEET=~/fleet holdfast dkim new {CONFIG}")
+    stolen = active_keys(service) | waiting_dkim_keys(service)
     service.own.run("cp -a ~/fleet/la ~/stolen")
     service.edit("all.toml", ("holdfast_key_generation = 1", "holdfast_key_generation = 2"))
     service.play()
     assert not stolen & active_keys(service), stolen & active_keys(service)
+    assert len(waiting_dkim_keys(service) - stolen) == 1
+    service.play("-e holdfast_key_generation=1", fails_with="the keys are of generation 2")
     service.own.run("cp ~/fleet/la/pki/ca.crt ~/stolen/pki; ! holdfast status --config ~/stolen/node-2.toml")
     check_signing(service, "rotated")
 
@@ -121,8 +145,9 @@ def rotate_keys(service: Service) -> None:
 
 def run(service: Service) -> None:
     load = Load(service.nodes)
-    for task in (replace_machine, move, replace_disk, rotate_keys):
+    for task in (replace_machine, move, replace_disk, replace_store, rotate_keys):
         task(service)
+    assert not re.search(r"(?m)^[^;].*_domainkey", service.own.run(service.zone))
     step("a further run changes nothing")
     changed = service.play()
     assert not changed, changed

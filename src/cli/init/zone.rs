@@ -62,8 +62,10 @@ pub(super) fn text(
     zone += &txt(&format!("_spf.{domain}"), &spf("", &nodes));
     zone += "\n; The service's own mail: bounces, notifications, invitations and alerts.\n";
     zone += &txt(&format!("_dmarc.{domain}"), "v=DMARC1; p=reject");
+    zone +=
+        "; Keep the records that `holdfast dkim show` prints. Before the first start, that is this one:\n";
     if !is_new {
-        zone += "; Keep the records that `holdfast dkim show` prints. Before the first start, that is this one:\n; ";
+        zone += "; ";
     }
     zone + &txt(&key.record_name(domain), &key_record(&key.public_key))
 }

@@ -135,7 +135,8 @@ impl Store {
         let has = |number| self.layout.dir.join(self.layout.manifest(number)).exists();
         ensure!(
             anchored == 0 || has(anchored),
-            "the audit log has manifest {anchored}, which is not here; is `archive` the one that this log archive used before?"
+            "the audit log has manifest {anchored}, which is not here. Put the former files into `archive`. If they are \
+             lost, stop this log archive, run `holdfast logs forget` with its name, and start it again"
         );
         if has(anchored + 1) {
             self.policy(Some(self.layout.head(&self.layout.dir)?.0)).map(drop)

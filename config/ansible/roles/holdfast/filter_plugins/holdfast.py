@@ -128,7 +128,8 @@ def layout(hostvars, hosts, secrets):
         }
     for cluster in clusters.values():
         directory = Path(secrets, cluster["name"])
-        files = [directory / f"node-{node['id']}.toml" for node in cluster["nodes"].values()]
+        # The oldest member's, because that of a new node is made again.
+        files = [directory / f"node-{it}.toml" for it in sorted(node["id"] for node in cluster["nodes"].values())]
         config = next((file for file in files if file.exists()), None)
         cluster["directory"], cluster["config"] = str(directory), str(config or files[0])
         cluster["id"] = tomllib.loads(config.read_text(encoding="utf-8"))["cluster"]["id"] if config else ""

@@ -6,6 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from ansible.errors import AnsibleFilterError
+
 Table = Mapping[str, Any]
 
 # The sections whose `key_file` has one key on each line, the active one first.
@@ -69,7 +71,13 @@ def key_needs(found: Table, names: Table, cluster: Table, status: Table) -> dict
 
 def is_behind(file: str, generation: int) -> bool:
     """True unless `file` says that the keys of this `generation` were made."""
-    return int(text(Path(file)) or 1) < int(generation)
+    made = int(text(Path(file)) or 1)
+    if made > int(generation):
+        raise AnsibleFilterError(
+            f"holdfast_key_generation is {generation}, but the keys are of generation {made}: "
+            f"set it to {made}, or to {made + 1} for new keys"
+        )
+    return made < int(generation)
 
 
 def to_rotate(clusters: Table, generation: int) -> list[str]:

@@ -16,6 +16,15 @@ def with_port(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def shared_hosts(hostvars: Table, names: Sequence[str]) -> list[str]:
+    """Returns a fault for each address that several of the machines have."""
+    machines: dict[str, list[str]] = {}
+    for name in names:
+        machines.setdefault(hostvars[name].get("holdfast_host", name), []).append(name)
+    shared = {host: " and ".join(them) for host, them in machines.items() if len(them) > 1}
+    return [f"{them} are at {host}: give each its own holdfast_host" for host, them in shared.items()]
+
+
 def member_change(cluster: Table, status: Table, in_run: Sequence[str]) -> dict[str, Any]:
     """Returns the one change that a run may make, or else its `faults`.
 
@@ -68,5 +77,5 @@ def address_options(node: Table) -> list[str]:
 
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., Any]]:
-        functions: list[Callable[..., Any]] = [address_options, label_options, member_change]
+        functions: list[Callable[..., Any]] = [address_options, label_options, member_change, shared_hosts]
         return {f"holdfast_{function.__name__}": function for function in functions}

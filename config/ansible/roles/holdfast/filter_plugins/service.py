@@ -107,12 +107,16 @@ def directories(files: Sequence[Table]) -> list[dict[str, str]]:
     return [{"path": path, "group": found[path]} for path in own]
 
 
-def store_settings(clusters: Table, own: str, keys: Sequence[str], more: Table) -> dict[str, Any]:
+def store_settings(clusters: Table, own: str, keys: Sequence[str], more: Table, package: str) -> dict[str, Any]:
+    """Returns `logs.toml` for the unpacked `package`, which in a rollback may be older than a setting."""
+
     def access(name: str) -> dict[str, str]:
         return {"config": f"{name}/node.toml", "identity": f"{name}/pki/operator.pem"}
 
     others = [access(name) for name in clusters if name != own]
-    disk = {"dir": "/var/lib/holdfast-logs", "reserve": "2GiB"}
+    disk = {"dir": "/var/lib/holdfast-logs"}
+    if "# reserve = " in Path(package, "usr/share/holdfast/logs.toml").read_text(encoding="utf-8"):
+        disk["reserve"] = "2GiB"
     return {**disk, "superuser_keys": keys, "cluster": access(own), "other": others, **more}
 
 

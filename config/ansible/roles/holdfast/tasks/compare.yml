@@ -33,16 +33,27 @@
   ansible.builtin.include_tasks: authority.yml
   when: holdfast_running_clusters | map('extract', holdfast_clusters) | rejectattr('id') | length > 0
 
-- name: Issue the keys of a new node
-  ansible.builtin.command:
-    argv: >-
-      {{ [holdfast_program, 'node', 'new', holdfast_id | string, '--host', holdfast_member.host, '--config', holdfast_cluster.config]
-        + ['--power', holdfast_member.placement.power, '--network', holdfast_member.placement.network]
-        + (['--in-place-of', holdfast_change.removed | string] if holdfast_change.removed else []) }}
-    creates: "{{ holdfast_cluster.directory }}/node-{{ holdfast_id }}.tar"
+# A learner has joined with its keys already.
+- name: Give a new node its keys
   delegate_to: localhost
   become: false
-  when: holdfast_own_change == 'add'
+  when: holdfast_own_change == 'add' and holdfast_member.id not in holdfast_status.nodes | map(attribute='id')
+  block:
+    # They may be for another address, or from an authority that was retired since.
+    - name: Delete those of an earlier attempt
+      ansible.builtin.file:
+        path: "{{ holdfast_cluster.directory }}/{{ item }}"
+        state: absent
+      loop: ["node-{{ holdfast_id }}.tar", "node-{{ holdfast_id }}.toml", "pki/node-{{ holdfast_id }}.crt"]
+
+    - name: Issue them
+      ansible.builtin.command:
+        argv: >-
+          {{ [holdfast_program, 'node', 'new', holdfast_id | string, '--host', holdfast_member.host]
+            + ['--power', holdfast_member.placement.power, '--network', holdfast_member.placement.network]
+            + (['--in-place-of', holdfast_change.removed | string] if holdfast_change.removed else [])
+            + ['--config', holdfast_cluster.config] }}
+      changed_when: true
 
 - name: Write the node file in memory
   ansible.builtin.set_fact:

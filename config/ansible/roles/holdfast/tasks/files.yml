@@ -20,7 +20,7 @@
     mode: "0644"
 
 - name: Install the node's certificate and key
-  when: not holdfast_found.has_certificates or holdfast_keys.needs_bundle
+  when: not holdfast_found.has_certificates or holdfast_keys.needs_bundle or holdfast_own_change == 'add'
   block:
     - name: Copy the bundle
       ansible.builtin.copy:

@@ -18,14 +18,36 @@
   run_once: true
   block:
     # Only now is it stored under the new wrapping key.
-    - name: Make a DKIM key for the service's own mail
-      ansible.builtin.command:
-        argv: ["{{ holdfast_program }}", dkim, new, --config, "{{ holdfast_cluster.config }}"]
+    - name: Replace the DKIM key for the service's own mail
+      when: holdfast_merged.authentication.domain | default('', true) != ''
       environment:
         HOLDFAST_FLEET: "{{ holdfast_fleet_dir }}"
-      register: holdfast_dkim
-      changed_when: true
-      when: holdfast_merged.authentication.domain | default('', true) != ''
+      block:
+        - name: List the DKIM keys
+          ansible.builtin.command:
+            argv: ["{{ holdfast_program }}", dkim, show, --json, --config, "{{ holdfast_cluster.config }}"]
+          register: holdfast_look
+          changed_when: false
+
+        # The former wrapping key opens it, and while it waits no other is made.
+        - name: Revoke a key that waits for its record
+          ansible.builtin.command:
+            argv: ["{{ holdfast_program }}", dkim, revoke, "{{ item }}", --config, "{{ holdfast_cluster.config }}"]
+          loop: "{{ (holdfast_look.stdout | from_json)['keys'] | selectattr('state', 'eq', 'pending') | map(attribute='selector') }}"
+          changed_when: true
+
+        - name: Make a new DKIM key
+          ansible.builtin.command:
+            argv: ["{{ holdfast_program }}", dkim, new, --config, "{{ holdfast_cluster.config }}"]
+          register: holdfast_dkim
+          changed_when: true
+
+        - name: Take the first key out of the records to publish
+          ansible.builtin.replace:
+            path: "{{ holdfast_home | expanduser }}/dns.zone"
+            regexp: '^(?=[^; ]+\._domainkey\.)'
+            replace: "; "
+          when: holdfast_home != ''
 
     - name: Note the generation
       ansible.builtin.copy:
@@ -40,8 +62,10 @@
           - Put ca.key, dkim-wrap.key and backup.key into the safe, and keep the earlier copies for older backups.
           - Give other operators their new files from pki/, with ca.crt.
           - Replace the keys and passwords in your own holdfast_files.
-          - After a theft, have the former public certificates revoked, and have customers replace their DKIM keys.
+          - After a theft, have the former public certificates revoked, and their ACME account deactivated.
+          - After a theft, replace the DKIM keys of your own domains, and have customers replace theirs.
           {% if holdfast_dkim is not skipped %}
-          - Publish this DKIM key. After a theft, then run `holdfast dkim revoke` for the former one.
-          {{ holdfast_dkim.stdout | indent(2, true) }}
+          - Publish the DKIM record below. After a theft, wait until `holdfast dkim show` says that DNS has it.
+            Then run `holdfast dkim revoke` for the former key, and delete the record of each revoked key.
+          {{ holdfast_dkim.stdout.split(': pending')[1].splitlines()[1] }}
           {% endif %}

@@ -3,8 +3,24 @@
   ansible.builtin.set_fact:
     holdfast_is_done: false
 
+- name: Refuse two machines at one address
+  ansible.builtin.assert:
+    that: holdfast_shared | length == 0
+    fail_msg: "{{ holdfast_shared }}"
+    quiet: true
+  run_once: true
+  vars:
+    holdfast_shared: "{{ hostvars | holdfast_shared_hosts(groups.holdfast + groups.holdfast_stores | default([])) }}"
+
 - name: Prepare the controller
   ansible.builtin.import_tasks: controller.yml
+
+- name: List the clusters whose keys are of an earlier generation
+  ansible.builtin.set_fact:
+    holdfast_rotated: "{{ [] if holdfast_restore | bool else holdfast_clusters | holdfast_to_rotate(holdfast_key_generation) }}"
+
+- name: Compare each node with the inventory
+  ansible.builtin.import_tasks: compare.yml
 
 - name: Derive the DNS records and the firewall's rules
   delegate_to: localhost
@@ -25,9 +41,6 @@
       ansible.builtin.debug:
         msg: "{{ holdfast_derived.stdout }}"
       when: holdfast_derived.stdout != ''
-
-- name: Compare each node with the inventory
-  ansible.builtin.import_tasks: compare.yml
 
 - name: Install the packages that the node needs
   ansible.builtin.include_tasks: packages.yml
@@ -71,10 +84,6 @@
   when: holdfast_own_change == 'add' or holdfast_copy | holdfast_is_copy_outdated(holdfast_text)
   vars:
     holdfast_copy: "{{ holdfast_cluster.directory }}/node-{{ holdfast_id }}.toml"
-
-- name: List the clusters whose keys are of an earlier generation
-  ansible.builtin.set_fact:
-    holdfast_rotated: "{{ [] if holdfast_restore | bool else holdfast_clusters | holdfast_to_rotate(holdfast_key_generation) }}"
 
 - name: Rotate the keys
   ansible.builtin.include_tasks: rotate.yml

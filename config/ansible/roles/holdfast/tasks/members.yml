@@ -44,7 +44,7 @@
       ansible.builtin.debug:
         msg: >-
           Node {{ holdfast_change.removed }} is removed. Wipe its disk, which may still hold mail and keys.
-          If that was stolen, raise holdfast_key_generation.
+          {{ '' if holdfast_rotated else 'If that was stolen, raise holdfast_key_generation.' }}
 
 - name: Add the new node, or correct a node's labels
   ansible.builtin.command:

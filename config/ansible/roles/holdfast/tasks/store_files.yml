@@ -40,7 +40,8 @@
       group: holdfast-logs
       text: >-
         {{ holdfast_clusters
-          | holdfast_store_settings(holdfast_name, holdfast_superuser_keys, holdfast_store_settings) | holdfast_toml }}
+          | holdfast_store_settings(holdfast_name, holdfast_superuser_keys, holdfast_store_settings, holdfast_unpacked)
+          | holdfast_toml }}
     - path: /etc/holdfast-backup/environment
       group: root
       text: |

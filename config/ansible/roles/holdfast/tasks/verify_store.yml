@@ -14,7 +14,8 @@
       delegate_to: localhost
       become: false
       register: holdfast_look
-      until: holdfast_look.stdout is search(holdfast_working)
+      # Waiting brings no lost archive back.
+      until: holdfast_look.stdout is search(holdfast_working ~ '|which is not here')
       failed_when: holdfast_look.stdout is not search(holdfast_working)
       retries: "{{ holdfast_retries }}"
       delay: 2
