@@ -67,6 +67,18 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     let is_waiting = || said(&panel, &format!("queue show {returned}")).contains("TLS is required, but");
     wait_for("the bounce's attempt", PATIENCE, is_waiting);
     said(&panel, &format!("queue remove {returned} --yes"));
+    // So do our own bounces, for mail from a partner and for mail to one.
+    said(&panel, "route pause late.example --because test");
+    for (from, to) in [(LAB, "max@late.example"), ("pia@plain.example", "kim@lab.example")] {
+        let forwarded = forwarder.send_as(from, to).unwrap();
+        said(&panel, &format!("queue expire {forwarded} --yes"));
+        wait_for("our bounce's attempt", PATIENCE, || {
+            assert!(panel.mails(from).is_empty(), "{from} got a bounce in plaintext");
+            let listed = said(&panel, "queue list --json");
+            listed.lines().any(|it| it.contains(from) && it.contains("TLS is required, but"))
+        });
+        said(&panel, &format!("queue remove --to-domain {} --yes", from.split_once('@').unwrap().1));
+    }
 
     let mut client = panel.credential(&acme, json!({})).connect(&panel.nodes, 1);
     let outgoing = client.send_as(ANN, "kim@lab.example, lee@far.example").unwrap();

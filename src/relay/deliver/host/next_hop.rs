@@ -21,8 +21,10 @@ use holdfast_core::queue::message::{ClusterTime, Envelope, Recipient, TlsRequest
 use holdfast_core::queue::retry::{GRACE_MS, is_expired};
 use holdfast_core::queue::tables::routes::{AddressFamily, Protocol, TlsMin, TlsPolicy};
 use holdfast_core::queue::{Message, Queue, RouteEntry};
+use holdfast_core::smtp::address::Mailbox;
 use holdfast_core::text::hex;
 use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::sending::srs;
 use holdfast_tenancy::{suspension, tls_partner};
 use serde::{Deserialize, Serialize};
 
@@ -262,10 +264,22 @@ pub fn is_held(queue: &Queue, message: &Message) -> bool {
     message.pending().any(|n| !message.envelope.is_rejected(n) && next_hop_of(queue, message, n).is_none())
 }
 
-/// True if `message` has come from a TLS partner of any recipient.
-pub fn is_from_partner(queue: &Queue, message: &Message) -> bool {
-    let Envelope { sender, recipients, .. } = &message.envelope;
-    recipients.iter().any(|to| tls_partner::of_incoming(queue, sender, to.address.domain()).is_some())
+/// Returns what a DSN to `to` needs because `message` has come from a TLS partner, or was forwarded to one.
+pub fn partner_tls_of_dsn(queue: &Queue, message: &Message, to: &Mailbox) -> Option<TlsRequest> {
+    let envelope = &message.envelope;
+    let sender = &envelope.sender;
+    let mut domains = envelope.recipients.iter().map(|it| it.address.domain());
+    if domains.clone().any(|domain| tls_partner::of_incoming(queue, sender, domain).is_some()) {
+        return Some(TlsRequest::Partner);
+    }
+    let rewritten = sender.0.as_ref().filter(|it| *it != to)?;
+    let is_partner = |domain| tls_partner::of_outgoing(queue, sender, envelope.outgoing(), domain).is_some();
+    if is_partner(to.domain()) {
+        return Some(TlsRequest::Partner);
+    }
+    let request =
+        if envelope.extensions.tls.is_required() { TlsRequest::Strict } else { TlsRequest::Encrypted };
+    (srs::needs_tls(rewritten) || domains.any(is_partner)).then_some(request)
 }
 
 /// True if any recipient's route forbids plaintext, or is on hold and so unknown.

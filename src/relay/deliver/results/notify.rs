@@ -36,7 +36,7 @@ use super::dsn_tracker::DsnTracker;
 use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::{
-    is_from_partner, is_routed, lifetime_ms, needs_guarded_dsn, route_may_require_tls,
+    is_routed, lifetime_ms, needs_guarded_dsn, partner_tls_of_dsn, route_may_require_tls,
 };
 
 /// Returns a fresh message id. May lock the queue.
@@ -207,7 +207,7 @@ impl Notifier {
         let config = self.context.config.get();
         let confidential = message.envelope.confidential
             || required_tls
-            || is_from_partner(&lock(&self.context.queue), message)
+            || partner_tls_of_dsn(&lock(&self.context.queue), message, sender).is_some()
             || route_may_require_tls(&lock(&self.context.queue), message);
         let hostname = &config.settings.hostname;
         let key = config
@@ -244,16 +244,15 @@ impl Notifier {
         // NOTIFY=NEVER marks the mail as a DSN, here and for other hosts.
         let never = DsnRecipientOptions { notify: Some(Notify::default()), orcpt: None };
         let is_supported = lock(&self.context.queue).level() >= feature_level::EXTENSIONS;
-        let is_to_partner = is_from_partner(&lock(&self.context.queue), message);
+        let for_partner = partner_tls_of_dsn(&lock(&self.context.queue), message, sender);
         Extensions {
             utf8_header: !sender.is_ascii(),
             // Returned content needs the message's protection (RFC 8689 §5). A waiver covers only
             // the policies of the recipients' domains, not the sender's.
-            tls: match message.envelope.extensions.tls {
-                _ if is_to_partner => TlsRequest::Partner,
+            tls: for_partner.unwrap_or(match message.envelope.extensions.tls {
                 TlsRequest::Waived => TlsRequest::None,
                 request => request,
-            },
+            }),
             recipients: is_supported.then_some((0, never)).into_iter().collect(),
             guarded: needs_guarded_dsn(&lock(&self.context.queue), message),
             ..Extensions::default()
