@@ -66,6 +66,7 @@
           - After a theft, replace the DKIM keys of your own domains, and have customers replace theirs.
           {% if holdfast_dkim is not skipped %}
           - Publish the DKIM record below. After a theft, wait until `holdfast dkim show` says that DNS has it.
-            Then run `holdfast dkim revoke` for the former key, and delete the record of each revoked key.
+            Then run `holdfast dkim revoke` for the former active key, which that command names, and delete the record of
+            each revoked key. A key that was still waiting for its record is revoked already.
           {{ holdfast_dkim.stdout.split(': pending')[1].splitlines()[1] }}
           {% endif %}

@@ -18,6 +18,7 @@
 - name: List the clusters whose keys are of an earlier generation
   ansible.builtin.set_fact:
     holdfast_rotated: "{{ [] if holdfast_restore | bool else holdfast_clusters | holdfast_to_rotate(holdfast_key_generation) }}"
+  run_once: true
 
 - name: Compare each node with the inventory
   ansible.builtin.import_tasks: compare.yml
