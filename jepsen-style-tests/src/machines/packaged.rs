@@ -33,7 +33,7 @@ impl Packaged {
     /// # Panics
     /// If the package cannot be built or installed.
     pub fn new(count: u64) -> Option<Packaged> {
-        programs(&["dpkg-shlibdeps", "dpkg-deb", "dpkg", "bash", "strip", "tar", "gzip"])?;
+        programs(&["readelf", "dpkg-deb", "dpkg", "bash", "strip", "tar", "gzip"])?;
         programs(&["dpkg-split", "diff", "ldconfig", "start-stop-daemon", "getent", "useradd", "usermod"])?;
         root()?;
         if !hosts::are_own() {

@@ -136,7 +136,7 @@ fn the_kernel_is_told_not_to_dump_the_program() {
 
 /// Builds the package in `dir`, and returns its path.
 fn build_package(dir: &Path) -> Option<String> {
-    programs(&["dpkg-shlibdeps", "dpkg-deb", "dpkg", "bash", "strip", "tar", "gzip"])?;
+    programs(&["readelf", "dpkg-deb", "dpkg", "bash", "strip", "tar", "gzip"])?;
     let peer = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target/peers/mdbook/bin/mdbook");
     needed("mdbook", (peer.exists() || is_installed("mdbook")).then_some(()))?;
     let build = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/debian/build");
