@@ -3,9 +3,8 @@
 use data_encoding::BASE64;
 use encoding_rs::{Encoding, UTF_8};
 use holdfast_tenancy::import::encoding::utf8_or_windows_1252;
-use mail_parser::decoders::base64::base64_decode;
-use mail_parser::decoders::charsets::map::charset_decoder;
-use mail_parser::decoders::quoted_printable::quoted_printable_decode;
+use mail_parser::Encoding::{Base64, QuotedPrintable};
+use mail_parser::decoders::charsets::charset_decoder;
 
 /// Decodes `bytes` by the first of `labels` that we know, and that says more than ASCII.
 pub(super) fn decode(bytes: &[u8], labels: [Option<&str>; 2]) -> String {
@@ -26,8 +25,11 @@ fn encoded_word(text: &str) -> Option<(&str, Vec<u8>, &str)> {
     let (payload, rest) = rest.split_once('?')?;
     let rest = rest.strip_prefix('=')?;
     let bytes = match kind {
-        "b" | "B" => base64_decode(payload.as_bytes())?,
-        "q" | "Q" => quoted_printable_decode(payload.replace('_', "=20").as_bytes())?,
+        "b" | "B" => {
+            let (bytes, is_malformed) = Base64.decode_checked(payload.as_bytes());
+            (!is_malformed).then(|| bytes.into_owned())?
+        }
+        "q" | "Q" => QuotedPrintable.decode(payload.replace(['_', ' '], "=20").as_bytes()).into_owned(),
         _ => return None,
     };
     Some((label, bytes, rest))

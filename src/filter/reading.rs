@@ -11,7 +11,7 @@ use holdfast_authentication::header::{self, Header};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::filter::senders::{Origin, list_address, spelling};
 use holdfast_tenancy::input::is_unprintable;
-use mail_parser::{MessageParser, MimeHeaders};
+use mail_parser::{Encoding, MessageParser};
 use memchr::memmem;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -239,18 +239,6 @@ impl Attachment {
     }
 }
 
-/// Undoes a transfer encoding.
-fn decoded(body: &[u8], encoding: &str) -> Vec<u8> {
-    // As a file, the part keeps its bytes.
-    let fields = format!(
-        "Content-Type: application/octet-stream\r\nContent-Transfer-Encoding: {}\r\n\r\n",
-        one_line(encoding, LINE_CHARS_MAX)
-    );
-    let part = [fields.as_bytes(), body].concat();
-    let parsed = MessageParser::new().parse(&part);
-    parsed.as_ref().and_then(|it| it.parts.first()).map(|it| it.contents().to_vec()).unwrap_or_default()
-}
-
 /// Returns the name of a file, or makes one from its media subtype.
 fn file_name(name: Option<&str>, subtype: &str) -> String {
     let ending = match subtype {
@@ -317,6 +305,7 @@ impl Reading {
         let Some(parsed) = MessageParser::new().parse_headers(&fields) else { return String::new() };
         let kind = parsed.content_type();
         let name = parsed.attachment_name();
+        let encoding = parsed.root_part().encoding();
         let (main, sub) = kind.map_or(("text", "plain"), |it| (it.ctype(), it.subtype().unwrap_or_default()));
         match (main, kind.and_then(|it| it.attribute("boundary")), name) {
             ("multipart", Some(boundary), _) => {
@@ -327,14 +316,13 @@ impl Reading {
                 if sub == "alternative" { texts.pop().unwrap_or_default() } else { texts.join("\n\n") }
             }
             ("text", _, None) if depth == 0 || sub != "calendar" => {
-                let encoding = parsed.content_transfer_encoding().unwrap_or_default();
                 self.decode(body, encoding, kind.and_then(|it| it.attribute("charset")), sub == "html")
             }
             _ => {
                 if let Some((_, found)) = self.wanted.as_mut().filter(|it| it.0 == self.attachments.len()) {
                     // The line break before a boundary belongs to the boundary (RFC 2046 §5.1.1).
                     let body = body.strip_suffix(b"\r\n").filter(|_| depth > 0).unwrap_or(body);
-                    let bytes = decoded(body, parsed.content_transfer_encoding().unwrap_or_default());
+                    let bytes = encoding.decode(body).into_owned();
                     *found = Some(Attachment { name: file_name(name, sub), bytes });
                 }
                 self.attachments.push(one_line(name.unwrap_or(&format!("({main}/{sub})")), LINE_CHARS_MAX));
@@ -343,11 +331,11 @@ impl Reading {
         }
     }
 
-    fn decode(&mut self, body: &[u8], encoding: &str, label: Option<&str>, is_html: bool) -> String {
+    fn decode(&mut self, body: &[u8], encoding: Encoding, label: Option<&str>, is_html: bool) -> String {
         let length = memmem::find(body, CUT).unwrap_or(body.len()).min(TEXT_BYTES_MAX - self.text_bytes);
         self.text_bytes += length;
         self.is_cut |= length < body.len();
-        let bytes = &decoded(&body[..length], encoding);
+        let bytes = &*encoding.decode(&body[..length]);
         if !is_html {
             return charset::decode(bytes, [label, None]);
         }

@@ -54,9 +54,8 @@ mod tests {
 
     #[test]
     fn the_hash_is_standard_argon2id_with_fixed_costs() {
-        let stored = hash("twelve chars", b"saltsalt").unwrap();
-        let output = stored.strip_prefix("argon2id,m=19456,t=2$").unwrap();
-        let standard = format!("$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHQ${output}");
-        assert!(password_auth::verify_password("twelve chars", &standard).is_ok());
+        // As the reference implementation computes it.
+        let expected = "argon2id,m=19456,t=2$cZH/5KrKPoNdSquxRe5P3XQptYcPBAzBKVhC1Xum3Qg";
+        assert_eq!(hash("twelve chars", b"saltsalt").unwrap(), expected);
     }
 }

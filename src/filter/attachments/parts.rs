@@ -5,8 +5,7 @@
 use std::borrow::Cow;
 
 use holdfast_authentication::header::Header;
-use mail_parser::decoders::quoted_printable::quoted_printable_decode;
-use mail_parser::{MessageParser, MimeHeaders};
+use mail_parser::{Encoding, MessageParser};
 use memchr::memmem;
 
 use super::search::{FILES_MAX, File, HEAD_BYTES, Open, Quote, Search};
@@ -71,7 +70,7 @@ impl Description {
             } else {
                 start
             };
-            quoted_printable_decode(whole_lines).map_or(body.into(), Cow::from)
+            Encoding::QuotedPrintable.decode(whole_lines)
         } else {
             body.into()
         }

@@ -104,6 +104,7 @@ fn each_way_to_name_a_part_counts() {
         "Content-Type: text/plain; name=run.js\r\nContent-Disposition: attachment; filename=a.txt\r\n\r\nx",
         "Content-Type: text/plain\r\nContent-Type: text/plain; name=run.js\r\n\r\nx",
         "Content-Disposition: attachment;\r\n filename*0*=utf-8''run%2E; filename*1=js\r\n\r\nx",
+        "Content-Disposition: attachment; x*=''; filename=\"run.js\"\r\n\r\nx",
         "Content-Type: text/plain; name=\"=?utf-8?b?cnVuLmpz?=\"\r\n\r\nx",
         "Content-Type: multipart/mixed; boundary=absent; name=run.js\r\n\r\nx",
         "Content-Type: message/rfc822\r\n\r\nContent-Type: text/plain; name=run.js\r\n\r\nx",

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
 use holdfast_base::config::secret_file;
 use holdfast_core::smtp::auth::{AuthStep, Credentials, Exchange};
 use tokio::sync::Semaphore;
@@ -24,7 +25,7 @@ const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Users by name, with the hashes of their passwords.
 pub struct Users {
-    hashes: Arc<BTreeMap<String, String>>,
+    hashes: Arc<BTreeMap<String, PasswordHash>>,
     permits: Semaphore,
 }
 
@@ -42,13 +43,12 @@ impl Users {
     fn parse(text: &str) -> anyhow::Result<Users> {
         let mut hashes = BTreeMap::new();
         for (number, line) in secret_file::lines(text) {
-            let parts = line.split_once(':');
-            let parts = parts
-                .filter(|(name, hash)| !name.is_empty() && password_auth::is_hash_obsolete(hash).is_ok());
+            let parts = line.split_once(':').filter(|(name, _)| !name.is_empty());
+            let parts = parts.and_then(|(name, hash)| Some((name, PasswordHash::new(hash).ok()?)));
             let Some((name, hash)) = parts else {
                 bail!("line {number} is not of the form NAME:HASH; `holdfast password NAME` prints one");
             };
-            if hashes.insert(name.into(), hash.into()).is_some() {
+            if hashes.insert(name.into(), hash).is_some() {
                 bail!("line {number}: {name} is there twice");
             }
         }
@@ -62,7 +62,8 @@ impl Users {
         let verified = holdfast_cluster::blocking(move || {
             let known = hashes.get(&credentials.name);
             let hash = known.or_else(|| hashes.values().next());
-            hash.is_some_and(|hash| password_auth::verify_password(&credentials.password, hash).is_ok())
+            let password = credentials.password.as_bytes();
+            hash.is_some_and(|hash| Argon2::default().verify_password(password, hash).is_ok())
                 && known.is_some()
         });
         verified.await.ok()
@@ -81,7 +82,8 @@ pub fn line(name: &str, password: &str) -> anyhow::Result<String> {
     {
         bail!("a name and a password have 1 to 255 octets each, and a name no colon");
     }
-    Ok(format!("{name}:{}", password_auth::generate_hash(password)))
+    let hash = Argon2::default().hash_password(password.as_bytes()).context("cannot hash the password")?;
+    Ok(format!("{name}:{hash}"))
 }
 
 #[cfg(test)]
@@ -118,6 +120,14 @@ mod tests {
                 && super::line("a", "").is_err()
         );
         assert!(nobody.verify(credentials("ann", "one")).await == Some(false));
+    }
+
+    #[tokio::test]
+    async fn a_hash_of_the_reference_implementation_is_accepted() {
+        let line =
+            "ann:$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHQ$cZH/5KrKPoNdSquxRe5P3XQptYcPBAzBKVhC1Xum3Qg";
+        let credentials = Credentials { name: "ann".into(), password: "twelve chars".into() };
+        assert_eq!(Users::parse(line).unwrap().verify(credentials).await, Some(true));
     }
 
     #[test]
