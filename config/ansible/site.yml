@@ -52,6 +52,12 @@
         tasks_from: verify
       when: holdfast_verify | bool and not holdfast_restore | bool and not ansible_check_mode
 
+    - name: Let an upgrade's new features begin
+      ansible.builtin.include_role:
+        name: holdfast
+        tasks_from: finish_upgrade
+      when: holdfast_finish_upgrade | bool and not holdfast_restore | bool and not ansible_check_mode
+
     - name: Finish a rotation of the keys
       ansible.builtin.include_role:
         name: holdfast
@@ -60,11 +66,13 @@
         - not holdfast_restore | bool and not ansible_check_mode and ansible_limit is not defined
         - (holdfast_fleet_dir ~ '/generation') | holdfast_is_behind(holdfast_key_generation)
 
-    - name: Let an upgrade's new features begin
+    - name: Put the current DKIM records into dns.zone
       ansible.builtin.include_role:
         name: holdfast
-        tasks_from: finish_upgrade
-      when: holdfast_finish_upgrade | bool and not holdfast_restore | bool and not ansible_check_mode
+        tasks_from: derive
+      vars:
+        holdfast_asks_for_dkim: true
+      when: not holdfast_restore | bool and not ansible_check_mode
 
     - name: Note that the node is done
       ansible.builtin.set_fact:

@@ -83,9 +83,13 @@ def replace_store(service: Service) -> None:
     change(service, ('holdfast_host = "192.0.2.20"', 'holdfast_host = "192.0.2.21"'))
 
 
-def waiting_dkim_keys(service: Service) -> set[str]:
+def dkim_keys(service: Service, field: str, *states: str) -> set[str]:
     keys = json.loads(service.own.run(f"holdfast dkim show --json {CONFIG}"))["keys"]
-    return {key["value"] for key in keys if key["state"] == "pending"}
+    return {key[field] for key in keys if key["state"] in states}
+
+
+def waiting_dkim_keys(service: Service) -> set[str]:
+    return dkim_keys(service, "value", "pending")
 
 
 def public_key(address: str) -> str:
@@ -130,6 +134,9 @@ def rotate_keys(service: Service) -> None:
     service.play()
     assert not stolen & active_keys(service), stolen & active_keys(service)
     assert len(waiting_dkim_keys(service) - stolen) == 1
+    listed = re.findall(r"(?m)^([^; ]+\._domainkey\.\S+)\. IN", service.own.run(service.zone))
+    assert set(listed) == dkim_keys(service, "name", "pending", "active", "retired"), listed
+    assert "pki rotate-secret" in service.own.run(f"holdfast audit {CONFIG}")
     service.play("-e holdfast_key_generation=1", fails_with="the keys are of generation 2")
     service.own.run("cp ~/fleet/la/pki/ca.crt ~/stolen/pki; ! holdfast status --config ~/stolen/node-2.toml")
     check_signing(service, "rotated")
@@ -147,7 +154,6 @@ def run(service: Service) -> None:
     load = Load(service.nodes)
     for task in (replace_machine, move, replace_disk, replace_store, rotate_keys):
         task(service)
-    assert not re.search(r"(?m)^[^;].*_domainkey", service.own.run(service.zone))
     step("a further run changes nothing")
     changed = service.play()
     assert not changed, changed

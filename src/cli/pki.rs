@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use holdfast_base::config::{Config, Span};
 use holdfast_base::tls::cluster_ca::{Authority, VALID_DAYS};
+use holdfast_control::admin::pki::{RotateSecret, SecretRotated};
 use holdfast_tools::pki::directory::Directory;
 use holdfast_tools::pki::event::Event;
 use holdfast_tools::pki::renewal::{self, Terms};
@@ -49,6 +50,9 @@ pub(super) enum PkiCommand {
         #[command(flatten)]
         location: Location,
     },
+    /// After a theft, replace the key that signs the links in digests, single sign-on and the senders of
+    /// forwarded mail. The links in earlier digests stop working
+    RotateSecret(Access),
     #[command(flatten)]
     Operators(OperatorCommand),
     /// Write node-ID.crt and node-ID.key for a new node, signed by ca.key
@@ -114,6 +118,16 @@ impl Location {
     }
 }
 
+fn print_rotation(SecretRotated { former_key_days }: &SecretRotated) {
+    println!(
+        "The secret is replaced. The links in earlier digests no longer work, so their readers must log in."
+    );
+    println!("Bounces of mail that was forwarded before now are accepted for {former_key_days} more days.");
+    println!(
+        "A thief could forge such bounces. If that happens, run this command again, which refuses them all."
+    );
+}
+
 pub(super) fn run(command: PkiCommand) -> anyhow::Result<ExitCode> {
     match command {
         PkiCommand::Status(location) => pki_status::run(&location.directory()?, location.access.json)?,
@@ -126,6 +140,7 @@ pub(super) fn run(command: PkiCommand) -> anyhow::Result<ExitCode> {
             let options = rotation::Options { terms: terms.into(), pause, key_lost };
             rotation::rotate(&location.directory()?, options, &|event| location.print(&event, "  "))?;
         }
+        PkiCommand::RotateSecret(access) => access.show(&access.call(RotateSecret {})?, print_rotation),
         PkiCommand::Operators(command) => operators::run(command)?,
         PkiCommand::Node { id, host, dir } => {
             if !(1..=255).contains(&id) {

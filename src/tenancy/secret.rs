@@ -1,4 +1,8 @@
 //! Pure. The cluster's secret, and hashes of tokens. Records hold a token's hash, never the token.
+//!
+//! The secret has two uses. As a salt it never changes, because stored passwords and customers' login
+//! addresses derive from it. As the key of signatures it grants something, so a rotation replaces it.
+//! A restore brings back the key of its backup.
 
 use aws_lc_rs::{constant_time, digest, hmac};
 use data_encoding::HEXLOWER;
@@ -6,16 +10,56 @@ use serde::{Deserialize, Serialize};
 
 use super::kind::Kind;
 use super::record::Key;
+use super::timestamp::Timestamp;
 
-/// The key of all keyed hashes. The first change creates it.
-#[derive(Serialize, Deserialize)]
+/// Keys of signatures that are kept, the present one included.
+const SIGNING_KEYS_MAX: usize = 16;
+
+/// The keys of all keyed hashes. The first change creates the record.
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct ClusterSecret {
+    /// The salt, and the first key of signatures.
     pub(super) secret: String,
+    /// The later keys of signatures, newest first. They need `feature_level::SIGNING_KEYS`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    rotations: Vec<Rotation>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Rotation {
+    key: String,
+    at: Timestamp,
 }
 
 impl ClusterSecret {
     pub(super) fn key() -> Key<ClusterSecret> {
         Key::new(Kind::Secret, "cluster")
+    }
+
+    /// Returns the record of a new cluster.
+    pub(super) fn new(random: [u8; 32]) -> ClusterSecret {
+        ClusterSecret { secret: HEXLOWER.encode(&random), rotations: Vec::new() }
+    }
+
+    /// Makes `random` the key of signatures.
+    pub(super) fn rotate(&mut self, random: [u8; 32], at: Timestamp) {
+        self.rotations.insert(0, Rotation { key: HEXLOWER.encode(&random), at });
+        self.rotations.truncate(SIGNING_KEYS_MAX - 1);
+    }
+
+    /// Returns the present key of signatures.
+    pub(super) fn signing_key(&self) -> &str {
+        self.rotations.first().map_or(&self.secret, |it| &it.key)
+    }
+
+    /// Lists the present key of signatures and the former ones, newest first.
+    pub(super) fn signing_keys(&self) -> impl Iterator<Item = &str> {
+        self.rotations.iter().map(|it| it.key.as_str()).chain([self.secret.as_str()])
+    }
+
+    /// Returns the time of the last rotation.
+    pub(super) fn rotated_at(&self) -> Option<Timestamp> {
+        self.rotations.first().map(|it| it.at)
     }
 }
 

@@ -88,10 +88,17 @@ impl<'a> Transaction<'a> {
     pub fn new(view: View<'a>, seed: [u8; 32]) -> ServiceResult<Transaction<'a>> {
         let mut tx = Transaction { view, seed, draws: 0, effects: Effects::default() };
         if tx.get(&ClusterSecret::key())?.is_none() {
-            let secret = HEXLOWER.encode(&tx.random());
-            tx.put(&ClusterSecret::key(), &ClusterSecret { secret })?;
+            let secret = ClusterSecret::new(tx.random());
+            tx.put(&ClusterSecret::key(), &secret)?;
         }
         Ok(tx)
+    }
+
+    /// Replaces the key of [`View::signature`], and of forwarded mail's senders.
+    pub fn rotate_secret(&mut self) -> ServiceResult<()> {
+        let mut secret = self.get(&ClusterSecret::key())?.unwrap_or_default();
+        secret.rotate(self.random(), self.now());
+        self.put(&ClusterSecret::key(), &secret)
     }
 
     /// Returns random bytes that are fit for secrets.

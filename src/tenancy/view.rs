@@ -209,15 +209,23 @@ impl<'a> View<'a> {
         Ok(Page { items, next: None })
     }
 
-    /// Hashes `data` with the cluster's secret. The key is empty until the first record exists.
-    pub fn keyed_hash(&self, purpose: &str, data: &[u8]) -> ServiceResult<[u8; 32]> {
-        let key = self.get(&ClusterSecret::key())?.map(|record| record.secret).unwrap_or_default();
-        Ok(secret::keyed_hash(key.as_bytes(), purpose, data))
+    /// Salts and hashes `data`. The result never changes, so it must grant nothing: a thief may have the salt.
+    ///
+    /// The salt is empty until the first record exists.
+    pub fn salted_hash(&self, purpose: &str, data: &[u8]) -> ServiceResult<[u8; 32]> {
+        let salt = self.get(&ClusterSecret::key())?.unwrap_or_default().secret;
+        Ok(secret::keyed_hash(salt.as_bytes(), purpose, data))
+    }
+
+    /// Hashes `data` with a key that a rotation replaces. It is for tokens, and for whatever else must stay secret.
+    pub fn signature(&self, purpose: &str, data: &[u8]) -> ServiceResult<[u8; 32]> {
+        let keys = self.get(&ClusterSecret::key())?.unwrap_or_default();
+        Ok(secret::keyed_hash(keys.signing_key().as_bytes(), purpose, data))
     }
 
     /// Returns the version of `content`: the fields that an editor sees and may overwrite.
     pub fn version<T: Serialize>(&self, content: &T) -> ServiceResult<Version> {
-        let hash = self.keyed_hash("version", to_json(content).to_string().as_bytes())?;
+        let hash = self.salted_hash("version", to_json(content).to_string().as_bytes())?;
         Ok(Version(HEXLOWER.encode(&hash[..16])))
     }
 

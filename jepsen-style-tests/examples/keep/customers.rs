@@ -35,6 +35,28 @@ pub fn sending(folder: &Path) {
     archive(&mut panel.nodes, "sending.json", folder);
 }
 
+/// A secret that was rotated twice, and forwarded mail that waits under each of its keys.
+pub fn secret(folder: &Path) {
+    let mut panel = start_panel(Panel::start_archived_smarthost);
+    panel.nodes.route("*", panel.server.address());
+    let acme = panel.customer("Acme", "acme.example");
+    panel.dkim_key(&acme.domain_path);
+    let login = panel.credential(&acme, json!({ "forwarding": true }));
+    let run = |words: &[&str]| assert!(panel.nodes.ask(words).status.success(), "{words:?}");
+    run(&["route", "pause", "late.example", "--because", "test"]);
+    let forward = |from| {
+        panel.api().on(1).get(&acme.path).assert_ok();
+        login.connect(&panel.nodes, 1).send_as(from, "max@late.example").expect("a 250");
+    };
+    forward("first@lab.example");
+    run(&["pki", "rotate-secret"]);
+    forward("second@lab.example");
+    wait_checkpoints();
+    run(&["pki", "rotate-secret"]);
+    forward("third@lab.example");
+    archive(&mut panel.nodes, "", folder);
+}
+
 /// A customer's log, contacts and counts.
 pub fn accounts(folder: &Path) {
     let mut panel = start_panel(Panel::start_archived);

@@ -30,7 +30,7 @@ use jepsen_style_tests::tools::program;
 /// Brings a cluster into some state, and archives it in a folder.
 type Writer = fn(&Path);
 
-const PARTS: [(&str, Writer); 17] = [
+const PARTS: [(&str, Writer); 18] = [
     ("relay", relay::write),
     ("applications", applications::write),
     ("partners", relay::partners),
@@ -38,6 +38,7 @@ const PARTS: [(&str, Writer); 17] = [
     ("cells", fleet::cells),
     ("watermarks", fleet::watermarks),
     ("sending", customers::sending),
+    ("secret", customers::secret),
     ("accounts", customers::accounts),
     ("logs", customers::logs),
     ("history", customers::history),
@@ -58,7 +59,7 @@ fn main() {
             std::fs::create_dir_all(folder).expect("a folder for the part");
             write(&std::path::absolute(folder).expect("a working directory"));
         }
-        _ => panic!("name the new archive, such as kept/feature-29.tar.gz"),
+        _ => panic!("name the new archive, such as kept/feature-30.tar.gz"),
     }
 }
 

@@ -96,6 +96,7 @@ admin | "cluster_update","id":9,"power":"X","force":false | cluster update 9 --p
 admin | "cluster_remove","id":9,"force":true | cluster remove 9 --force
 admin | "cluster_transfer","to":9 | cluster transfer --to 9
 admin | "panel_invite","address":"oncall@a.example","superuser":true,"us_person":true | panel invite oncall@a.example --superuser --us-person
+admin | "secret_rotate" | pki rotate-secret
 admin | "dkim_new" | dkim new
 admin | "domain_key","action":"new","domain":"a.example" | dkim new --domain a.example
 admin | "domain_key","action":"import","domain":"a.example","selector":"s1","key":"" | dkim import --selector s1 --domain a.example

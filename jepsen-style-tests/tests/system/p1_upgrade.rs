@@ -20,6 +20,7 @@
 //! | `kept/feature-27.tar.gz` | a reseller with defaults and senders; `panel/resellers.rs` opens it |
 //! | `kept/feature-28.tar.gz` | a folder for each of these, and a keeper with watermarks and an open hand-off |
 //! | `kept/feature-29.tar.gz` | rejected mail that is kept; `panel/rejected.rs` opens it |
+//! | `kept/feature-30.tar.gz` | a rotated secret; `authentication/sending/secret.rs` opens it |
 //! | `kept/tag-35.tar.gz` | routes with TLS partners; `panel/tls_partners.rs` opens it |
 //! | `kept/tag-1007.tar.gz` | mail in two quarantines; `filter/sharing.rs` opens it |
 //! | `kept/tag-1008.tar.gz` | submitted mail and a domain's key; `authentication/applications.rs` opens it |

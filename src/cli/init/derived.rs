@@ -1,6 +1,7 @@
 //! `holdfast inventory`: derives `dns.zone` and `firewall.nft` from the machines in the inventory.
 //!
-//! The playbook runs it first, so that an address is edited in one place.
+//! The playbook runs it first, so that an address is edited in one place. It runs it again at its end,
+//! for the DKIM records, which only the running service knows. Otherwise those stay as they are.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,15 +9,14 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::Args;
 use holdfast_base::tls::pem_file;
-use holdfast_tenancy::dkim_keys::DkimKey;
-use holdfast_tools::pki::bundle::FIRST_DKIM_KEY_FILE;
+use holdfast_control::admin::dkim::ShowKeys;
 
 use super::firewall::{self, Ports};
 use super::inventory;
-use super::machine::Machine;
 use super::panel_url::PanelUrl;
 use super::settings::setting;
 use super::zone;
+use crate::access::Access;
 
 pub(super) const ZONE_FILE: &str = "dns.zone";
 pub(super) const FIREWALL_FILE: &str = "firewall.nft";
@@ -26,20 +26,24 @@ pub(crate) struct Options {
     /// The directory of the first datacenter, which `init --domain` wrote
     #[arg(default_value = ".")]
     dir: PathBuf,
+    /// Take the DKIM records from the running service, to which this node file belongs
+    #[arg(long, value_name = "FILE")]
+    dkim_from: Option<PathBuf>,
     /// Only print what would change
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Returns the zone of the service in `dir`. `is_new` is as in [`zone::text`].
-pub(super) fn zone_text(
-    dir: &Path,
-    (domain, panel): (&str, &PanelUrl),
-    machines: &[Machine],
-    is_new: impl FnOnce(&DkimKey) -> bool,
-) -> anyhow::Result<String> {
-    let key: DkimKey = serde_json::from_str(&pem_file::read(&dir.join(FIRST_DKIM_KEY_FILE))?)?;
-    Ok(zone::text(domain, &panel.host, machines, (&key, is_new(&key))))
+/// Returns the DKIM records in the zone file in `dir`.
+pub(super) fn listed_dkim_records(dir: &Path) -> anyhow::Result<String> {
+    Ok(zone::dkim_records_in(&pem_file::read_optional(&dir.join(ZONE_FILE))?.unwrap_or_default()))
+}
+
+/// Asks the service of the node file `config` for its DKIM records. `None` until it has a key.
+fn current_dkim_records(config: &Path) -> anyhow::Result<Option<String>> {
+    let access = Access { config: config.into(), identity: None, json: false };
+    let service = access.call(ShowKeys {}).context("asking the service for its DKIM keys")?;
+    Ok((!service.keys.is_empty()).then(|| zone::dkim_records(&service.keys)))
 }
 
 /// Returns the lines that are no comments.
@@ -48,7 +52,7 @@ fn statements(text: &str) -> BTreeSet<&str> {
 }
 
 /// Rewrites each file whose records or rules are outdated, and prints nothing if none is.
-pub(crate) fn run(Options { dir, dry_run }: &Options) -> anyhow::Result<()> {
+pub(crate) fn run(Options { dir, dkim_from, dry_run }: &Options) -> anyhow::Result<()> {
     let (common, machines) = inventory::read(dir).with_context(|| {
         format!("reading the inventory in {}, the directory of the first datacenter", dir.display())
     })?;
@@ -59,9 +63,9 @@ pub(crate) fn run(Options { dir, dry_run }: &Options) -> anyhow::Result<()> {
     let domain = required("authentication", "domain")?;
     let panel = PanelUrl::parse(required("panel", "url")?).map_err(anyhow::Error::msg)?;
     let present = |name| pem_file::read_optional(&dir.join(name)).map(Option::unwrap_or_default);
-    let old_zone = present(ZONE_FILE)?;
-    let is_listed = |key: &DkimKey| old_zone.contains(&format!("\n{}. IN ", key.record_name(domain)));
-    let zone = zone_text(dir, (domain, &panel), &machines, is_listed)?;
+    let current = dkim_from.as_deref().map(current_dkim_records).transpose()?.flatten();
+    let dkim_records = current.map_or_else(|| listed_dkim_records(dir), Ok)?;
+    let zone = zone::text(domain, &panel.host, &machines, &dkim_records);
     let rules = firewall::text(&Ports::of_playbook(), &machines, &common.holdfast_operators_from);
     for (name, text, step) in [
         (ZONE_FILE, zone, "make these changes in DNS"),

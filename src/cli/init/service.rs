@@ -19,7 +19,7 @@ const DATACENTERS_MAX: usize = 3;
 use holdfast_tools::pki::bundle::{ACME_CA_FILE, FIRST_DKIM_KEY_FILE, WRAPPING_KEY_FILE, at_rest_key_file};
 use holdfast_tools::pki::service_keys as keys;
 
-use super::derived::{FIREWALL_FILE, ZONE_FILE, zone_text};
+use super::derived::{FIREWALL_FILE, ZONE_FILE, listed_dkim_records};
 use super::firewall::{self, Ports};
 use super::inventory::{self, Common};
 use super::machine::Machine;
@@ -27,6 +27,7 @@ use super::options::Options;
 use super::panel_url::PanelUrl;
 use super::plan::{Planned, public_address, service_hostname};
 use super::settings::{self, merge, setting, table};
+use super::zone;
 
 const BACKUP_KEY_FILE: &str = "backup.key";
 const SUPERUSER_KEY_FILE: &str = "superuser.key";
@@ -152,8 +153,14 @@ impl<'a> Service<'a> {
             write_new(&dir.join("pki").join(operator.file_name()), &(certificate + &key), 0o600)?;
         }
         write_new(&dir.join("logs.toml"), &self.store_settings(&store), 0o644)?;
-        let is_new = self.options.service.join.is_none();
-        let zone = zone_text(dir, (self.domain, &self.panel), &self.machines, |_| is_new)?;
+        let dkim_records = match self.options.service.join {
+            Some(_) => listed_dkim_records(home)?,
+            None => {
+                let key = serde_json::from_str(&pem_file::read(&dir.join(FIRST_DKIM_KEY_FILE))?)?;
+                zone::first_dkim_record(self.domain, &key)
+            }
+        };
+        let zone = zone::text(self.domain, &self.panel.host, &self.machines, &dkim_records);
         pem_file::replace(&home.join(ZONE_FILE), &zone, 0o644)?;
         let rules = firewall::text(&self.ports(), &self.machines, &self.common.holdfast_operators_from);
         pem_file::replace(&home.join(FIREWALL_FILE), &rules, 0o644)?;

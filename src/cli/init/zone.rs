@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_authentication::dkim::key_record;
-use holdfast_tenancy::dkim_keys::DkimKey;
+use holdfast_control::operations::dkim::KeyReport;
+use holdfast_tenancy::dkim_keys::{DkimKey, KeyState};
 
 use super::machine::Machine;
 
@@ -26,15 +27,25 @@ fn spf<'a>(include: &str, all: impl IntoIterator<Item = &'a IpAddr>) -> String {
     format!("v=spf1{include}{} -all", String::from_iter(all.into_iter().map(term)))
 }
 
+/// Returns the record of the key that `init` makes.
+pub(super) fn first_dkim_record(domain: &str, key: &DkimKey) -> String {
+    txt(&key.record_name(domain), &key_record(&key.public_key))
+}
+
+/// Returns the records that DNS needs for the keys of a running service.
+pub(super) fn dkim_records(keys: &[KeyReport]) -> String {
+    let needed = keys.iter().filter(|key| key.state != KeyState::Revoked);
+    needed.map(|key| txt(&key.name, &key.value)).collect()
+}
+
+/// Returns the DKIM records in the text of a zone.
+pub(super) fn dkim_records_in(zone: &str) -> String {
+    let is_dkim = |line: &&str| line.split_once(' ').is_some_and(|(name, _)| name.contains("._domainkey."));
+    zone.lines().filter(is_dkim).map(|line| format!("{line}\n")).collect()
+}
+
 /// Returns the text of `dns.zone`. `panel` is the host in the panel's URL.
-///
-/// The first DKIM key may have been revoked unless it `is_new`, so its record is then only a comment.
-pub(super) fn text(
-    domain: &str,
-    panel: &str,
-    machines: &[Machine],
-    (key, is_new): (&DkimKey, bool),
-) -> String {
+pub(super) fn text(domain: &str, panel: &str, machines: &[Machine], dkim_records: &str) -> String {
     let public = |is_node: bool| -> BTreeSet<IpAddr> {
         machines.iter().filter(|it| it.is_node == is_node).flat_map(|it| it.public.iter().copied()).collect()
     };
@@ -62,10 +73,5 @@ pub(super) fn text(
     zone += &txt(&format!("_spf.{domain}"), &spf("", &nodes));
     zone += "\n; The service's own mail: bounces, notifications, invitations and alerts.\n";
     zone += &txt(&format!("_dmarc.{domain}"), "v=DMARC1; p=reject");
-    zone +=
-        "; Keep the records that `holdfast dkim show` prints. Before the first start, that is this one:\n";
-    if !is_new {
-        zone += "; ";
-    }
-    zone + &txt(&key.record_name(domain), &key_record(&key.public_key))
+    zone + dkim_records
 }

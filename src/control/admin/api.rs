@@ -88,6 +88,7 @@ requests! {
         Drill(drill::DrillRequest),
         Trace(trace::TraceRequest),
         Pki(pki::PkiRequest),
+        SecretRotate(pki::RotateSecret),
         Backup(backup::BackupRequest),
         Logs(logs::LogsRequest),
         Audit(AuditRequest),

@@ -1,6 +1,8 @@
-//! The steps of renewing the cluster's certificates.
+//! The steps of renewing the cluster's certificates, and the rotation of its secret.
 
 use holdfast_base::tls::operator::Role;
+use holdfast_tenancy::sending::srs;
+use serde::{Deserialize, Serialize};
 
 use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
 use crate::operations::audit_recorder::Scope;
@@ -43,5 +45,34 @@ impl Operation for PkiRequest {
         state.revoked =
             context.operations.revocations().into_iter().map(|r| (r.name, r.until_unix_ms)).collect();
         answer.end(state).await
+    }
+}
+
+/// Replaces the key of links, logins and forwarded mail's senders.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct RotateSecret {}
+
+/// The answer to [`RotateSecret`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SecretRotated {
+    /// Days for which bounces to the former key's addresses are still accepted.
+    pub former_key_days: u64,
+}
+
+impl Operation for RotateSecret {
+    type Answer = SecretRotated;
+
+    fn policy(&self) -> Policy {
+        Policy {
+            role: Role::Admin,
+            runs_on: RunsOn::Primary,
+            audit: Some(Audit::new(Scope::Quorum, "pki rotate-secret")),
+            activity: Activity::None,
+        }
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        context.service.rotate_secret().await?;
+        answer.end(SecretRotated { former_key_days: srs::VALID_DAYS }).await
     }
 }

@@ -46,7 +46,7 @@ fn proof(view: &View<'_>, person: &Person) -> ServiceResult<Option<Domain>> {
     };
     let mut proven = view.all(&Domain::prefix(customer))?;
     proven.retain(|it| it.proven_at.is_some());
-    let hash = view.keyed_hash("account", format!("{}/{}", person.id, person.key_epoch).as_bytes())?;
+    let hash = view.salted_hash("account", format!("{}/{}", person.id, person.key_epoch).as_bytes())?;
     let proof_token = HEXLOWER.encode(&hash[..20]);
     let confirming = confirming_domain::in_force(view, customer)?;
     Ok(confirming.zip(proven.pop()).map(|(name, any)| Domain { name, proof_token, ..any }))

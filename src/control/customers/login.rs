@@ -69,7 +69,7 @@ impl Service {
         self.read(|view| {
             let person = invitation::find(view, token)?;
             let principal = Principal::of_subject(view, &person.subject()).or(Err(ServiceError::NotFound))?;
-            let hash = view.keyed_hash("second factor", format!("{token}/{browser_secret}").as_bytes())?;
+            let hash = view.signature("second factor", format!("{token}/{browser_secret}").as_bytes())?;
             let key = TotpKey(std::array::from_fn(|at| hash[at]));
             let has_sso = Sso::of(view, &person.realm)?
                 .is_some_and(|it| it.password_keeper.as_ref() != Some(&person.id));
@@ -214,7 +214,7 @@ impl Service {
         client: IpAddr,
         guess: Option<Pair>,
     ) -> ServiceResult<String> {
-        let salt = self.read(|view| view.keyed_hash("password salt", address.as_bytes()))?;
+        let salt = self.read(|view| view.salted_hash("password salt", address.as_bytes()))?;
         self.logins.hash(password, salt, client, guess).await
     }
 

@@ -11,6 +11,7 @@
 //! | `resellers/` | resellers, their brand, defaults and senders; a customer's terms with one |
 //! | `login`, `account`, `people`, `keys` | getting in; one's own account; people and API keys |
 //! | `recovery` | recovery codes, a new second factor, a forgotten password |
+//! | `secret` | a new key for links and logins |
 //! | `login_limits` | bounds on guesses, hashes and requests for links |
 //! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
 //! | `holders`, `list_work` | who is behind a mailbox; the thread for work on whole lists |
@@ -80,6 +81,7 @@ pub mod resellers;
 pub mod route;
 pub mod route_check;
 mod search;
+mod secret;
 pub mod sending;
 pub mod sending_offer;
 pub mod sso;

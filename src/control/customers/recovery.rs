@@ -125,7 +125,7 @@ impl Caller {
         let session = self.principal.session.as_ref().ok_or(ServiceError::Unauthenticated)?;
         self.read(|view| {
             let seed = format!("{}/{}", session.id, self.own_person(view)?.totp_secret.unwrap_or_default());
-            let hash = view.keyed_hash("next second factor", seed.as_bytes())?;
+            let hash = view.signature("next second factor", seed.as_bytes())?;
             Ok(TotpKey(std::array::from_fn(|at| hash[at])))
         })
     }

@@ -1,7 +1,7 @@
 //! Pure. The token in a digest's link: `ITEM-CUSTOMER-SIGNATURE`.
 //!
 //! It stands for one recipient of one message, and so for one mailbox. It grants no login, because
-//! digests get forwarded. It needs no record, and ends with its item.
+//! digests get forwarded. It needs no record, and ends with its item or with a rotation of the cluster's secret.
 
 use data_encoding::BASE32_DNSSEC;
 use holdfast_core::queue::quarantine::ItemId;
@@ -17,7 +17,7 @@ const SIGNATURE_BYTES: usize = 15;
 /// Returns the token for a customer's item.
 pub fn token(view: &View<'_>, customer: &str, item: ItemId) -> ServiceResult<String> {
     let signed = format!("{item}-{customer}");
-    let hash = view.keyed_hash("quarantine link", signed.as_bytes())?;
+    let hash = view.signature("quarantine link", signed.as_bytes())?;
     Ok(format!("{signed}-{}", BASE32_DNSSEC.encode(&hash[..SIGNATURE_BYTES])))
 }
 

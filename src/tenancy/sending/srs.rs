@@ -2,7 +2,9 @@
 //!
 //! A forwarded message leaves under such a sender, so that SPF passes and bounces come to us.
 //! `HOST` is ours and not the customer's, or a forged From of the customer would pass DMARC.
-//! The hash is keyed with the cluster's secret, which a fleet shares and a backup keeps.
+//! The hash is keyed with the cluster's secret, which a fleet shares and a backup keeps. After a
+//! rotation, strangers can use the former key's addresses until those would have expired, or until
+//! the next rotation. Our own bounces find their way under any key.
 //!
 //! Such an address takes mail only from the null sender. Each node passes on 50 bounces an hour to
 //! one outside sender, and defers the rest. For an original sender in a domain that we serve, that
@@ -18,13 +20,14 @@ use crate::secret::{self, ClusterSecret};
 use crate::view::View;
 
 /// Days for which strangers can use an address. The mail may wait with us, and at the next hop.
-const VALID_DAYS: u64 = 45;
+pub const VALID_DAYS: u64 = 45;
+const DAY_S: u64 = 86_400;
 /// The marks of an address literal, and those that stand for them in a local part.
 const LITERAL_MARKS: [(&str, &str); 3] = [("[", "{"), ("]", "}"), (":", "~")];
 
-/// The key and the day.
+/// The keys and the day.
 pub struct Srs {
-    secret: String,
+    secret: ClusterSecret,
     today: u64,
 }
 
@@ -52,16 +55,24 @@ pub fn needs_tls(address: &Mailbox) -> bool {
     split(&address.to_string()).is_some_and(|(_, day, _)| day.starts_with('0'))
 }
 
-impl Srs {
-    /// Reads the key; `None` until the cluster has one.
-    pub fn of(view: &View<'_>) -> Option<Srs> {
-        Some(Srs { secret: view.peek(&ClusterSecret::key()).ok()??.secret, today: view.now().0 / 86_400 })
-    }
+/// Some servers change the case of an address, so that does not count.
+fn hash(key: &str, day: &str, sender: &str) -> String {
+    let text = format!("{day} {sender}").to_lowercase();
+    BASE32_NOPAD.encode(&secret::keyed_hash(key.as_bytes(), "srs", text.as_bytes())[..5])
+}
 
-    /// Some servers change the case of an address, so that does not count.
-    fn hash(&self, day: &str, sender: &str) -> String {
-        let text = format!("{day} {sender}").to_lowercase();
-        BASE32_NOPAD.encode(&secret::keyed_hash(self.secret.as_bytes(), "srs", text.as_bytes())[..5])
+/// Returns the sender behind an address that one of `keys` has signed.
+fn original_under<'a>(mut keys: impl Iterator<Item = &'a str>, address: &Mailbox) -> Option<Mailbox> {
+    let address = address.to_string();
+    let (found, day, sender) = split(&address)?;
+    let is_ours = keys.any(|key| secret::equal(&found.to_ascii_uppercase(), &hash(key, day, &sender)));
+    is_ours.then(|| Mailbox::parse_international(&sender).ok())?
+}
+
+impl Srs {
+    /// Reads the keys; `None` until the cluster has one.
+    pub fn of(view: &View<'_>) -> Option<Srs> {
+        Some(Srs { secret: view.peek(&ClusterSecret::key()).ok()??, today: view.now().0 / DAY_S })
     }
 
     /// Rewrites `sender`. Returns `None` if the result is too long, or no address.
@@ -71,7 +82,7 @@ impl Srs {
         let sender = original.unwrap_or_else(|| sender.clone());
         let day = format!("{mark}{:x}", self.today);
         let (quote, local) = unquote(sender.local());
-        let hash = self.hash(&day, &sender.to_string());
+        let hash = hash(self.secret.signing_key(), &day, &sender.to_string());
         let domain = LITERAL_MARKS
             .iter()
             .fold(String::from(sender.domain()), |it, (mark, ours)| it.replace(mark, ours));
@@ -80,27 +91,57 @@ impl Srs {
 
     /// Returns the sender behind an address that we made, at any time.
     pub fn original(&self, address: &Mailbox) -> Option<Mailbox> {
-        let address = address.to_string();
-        let (hash, day, sender) = split(&address)?;
-        secret::equal(&hash.to_ascii_uppercase(), &self.hash(day, &sender))
-            .then(|| Mailbox::parse_international(&sender).ok())?
+        original_under(self.secret.signing_keys(), address)
     }
 
     /// As [`Srs::original`], for an address that has not expired.
     pub fn recent_original(&self, address: &Mailbox) -> Option<Mailbox> {
+        let is_recent = |day| self.today.abs_diff(day) <= VALID_DAYS;
         let day = u64::from_str_radix(split(&address.to_string())?.1, 16).ok()?;
-        self.original(address).filter(|_| self.today.abs_diff(day) <= VALID_DAYS)
+        // A thief can sign any day.
+        let takes_former_key = self.secret.rotated_at().is_some_and(|at| is_recent(at.0 / DAY_S));
+        let keys = self.secret.signing_keys().take(1 + usize::from(takes_former_key));
+        original_under(keys, address).filter(|_| is_recent(day))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::timestamp::Timestamp;
+
+    fn srs(secret: &str, today: u64) -> Srs {
+        Srs { secret: serde_json::from_value(serde_json::json!({ "secret": secret })).unwrap(), today }
+    }
+
+    fn parse(text: &str) -> Mailbox {
+        Mailbox::parse_international(text).unwrap()
+    }
+
+    #[test]
+    fn a_rotation_loses_no_bounce_and_ends_the_use_of_a_stolen_key() {
+        let sender = parse("ann@lab.example");
+        let stolen_on = |day| srs("a", day).rewrite(&sender, "mx.example", false).unwrap();
+        let mut ours = srs("a", 20_000);
+        ours.secret.rotate([1; 32], Timestamp(20_000 * DAY_S));
+        let new = ours.rewrite(&sender, "mx.example", false).unwrap();
+        assert_eq!(srs("a", 20_000).original(&new), None);
+        let mut leads_back_on = |day, address: &Mailbox| {
+            ours.today = day;
+            ours.recent_original(address).is_some()
+        };
+        assert!(leads_back_on(20_045, &stolen_on(20_000)) && leads_back_on(20_045, &new));
+        assert!(!leads_back_on(20_046, &stolen_on(20_046)));
+
+        ours.today = 20_001;
+        ours.secret.rotate([2; 32], Timestamp(20_001 * DAY_S));
+        assert_eq!(ours.recent_original(&stolen_on(20_001)), None);
+        assert_eq!(ours.recent_original(&new), Some(sender.clone()));
+        assert_eq!(ours.original(&stolen_on(20_000)), Some(sender), "our own bounce");
+    }
 
     #[test]
     fn only_our_own_recent_addresses_lead_back() {
-        let srs = |secret: &str, today| Srs { secret: secret.into(), today };
-        let parse = |text: &str| Mailbox::parse_international(text).unwrap();
         for local in ["ann", "o'neil+7=x", "\"front@ desk\"", "jörg", "srs0=abcd=tt=far.example=eve"] {
             let sender = parse(&format!("{local}@lab.example"));
             let ours = srs("a", 20_000);

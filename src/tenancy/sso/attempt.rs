@@ -111,7 +111,7 @@ impl Attempt {
         let head = format!("{head}.{}.{salt}", expires_at.0);
         let covered = [&head, login, browser, &invitation, &sso.issuer, &sso.client_id].join("\n");
         let [mac, nonce, verifier] = ["sso state", "sso nonce", "sso verifier"]
-            .map(|purpose| view.keyed_hash(purpose, covered.as_bytes()).map(|it| HEXLOWER.encode(&it)));
+            .map(|purpose| view.signature(purpose, covered.as_bytes()).map(|it| HEXLOWER.encode(&it)));
         Ok(Attempt {
             customer,
             sso,

@@ -72,7 +72,7 @@ impl Sso {
 
     /// Returns the unguessable part of a customer's login address. It is known before any issuer is.
     pub fn login_of(view: &View<'_>, customer: &CustomerId) -> ServiceResult<String> {
-        Ok(HEXLOWER.encode(&view.keyed_hash("sso login", customer.as_str().as_bytes())?[..16]))
+        Ok(HEXLOWER.encode(&view.salted_hash("sso login", customer.as_str().as_bytes())?[..16]))
     }
 
     /// Finds the customer and the settings behind a login address.

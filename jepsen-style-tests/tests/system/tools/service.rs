@@ -64,6 +64,22 @@ fn the_service_works_once_its_records_are_published_and_doctor_names_each_missin
         publish(record, values);
     }
 
+    // The zone follows the service's DKIM keys, and keeps their records while nobody asks the service.
+    let run = |words: &str| shell(nodes.dir(), &format!("'{}' {words}", binary().display()));
+    run(
+        "init site --domain relay.test --store 10.1.0.9 --postmaster ops@example.org --alerts-via mail.example.org \
+         --node 1=10.1.0.1,power=1,network=1,public=192.0.2.1 --node 2=10.1.0.2,power=2,network=2,public=192.0.2.2 \
+         --node 3=10.1.0.3,power=3,network=3,public=192.0.2.3",
+    );
+    let derive = || run("inventory site --dkim-from node-1.toml");
+    let first = zone.keys().find_map(|(name, _)| name.split_once("._domainkey.")).unwrap().0;
+    assert!(derive().contains(&format!("\n+ {first}._domainkey.")));
+    assert_eq!(derive(), "");
+    run("dkim new --config node-1.toml");
+    let added = derive();
+    assert!(added.contains("\n+ ") && !added.contains("\n- "), "{added}");
+    assert_eq!(run("inventory site"), "");
+
     // These keep all mail away, or make each customer's SPF fail.
     let spf = ("_spf.relay.test".to_owned(), "TXT".to_owned());
     let two = [zone[&spf][0].clone(), "v=spf1 -all".into()];
@@ -141,6 +157,7 @@ fn a_second_datacenter_shares_the_keys_and_enters_the_records_and_the_firewall()
     assert_ne!(read("lv/pki/at-rest-node-1.key"), read("lv/pki/at-rest-node-2.key"));
     let zone = records(&read("la/dns.zone"));
     assert_eq!(["A", "AAAA"].map(|kind| zone[&("mx.relay.test".into(), kind.into())].len()), [6, 6]);
+    assert_eq!(zone.keys().filter(|(name, _)| name.contains("._domainkey.")).count(), 1);
     let rules = shell(dir.path(), "nft -f la/firewall.nft; nft -f la/firewall.nft; nft list ruleset");
     assert!(
         ["10.1.0.1", "10.2.0.9", "2001:db8::23", "10.9.0.0/16"].iter().all(|it| rules.contains(it)),

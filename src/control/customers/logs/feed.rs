@@ -74,7 +74,7 @@ struct Position {
 
 impl Position {
     fn signature(view: &View<'_>, customer: &CustomerId, text: &str) -> ServiceResult<String> {
-        Ok(HEXLOWER.encode(&view.keyed_hash("feed", format!("{customer}/{text}").as_bytes())?[..12]))
+        Ok(HEXLOWER.encode(&view.salted_hash("feed", format!("{customer}/{text}").as_bytes())?[..12]))
     }
 
     fn write(&self, view: &View<'_>, customer: &CustomerId) -> ServiceResult<String> {

@@ -63,7 +63,7 @@ impl Visit<'_> {
 
     /// Returns the key for a person who has no second factor yet.
     fn new_key(&self, view: &View<'_>, person: &Person) -> ServiceResult<Option<TotpKey>> {
-        let hash = view.keyed_hash("sso second factor", self.state.as_bytes())?;
+        let hash = view.signature("sso second factor", self.state.as_bytes())?;
         Ok(person.totp_secret.is_none().then(|| TotpKey(std::array::from_fn(|at| hash[at]))))
     }
 }

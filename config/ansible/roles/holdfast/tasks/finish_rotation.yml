@@ -42,12 +42,17 @@
           register: holdfast_dkim
           changed_when: true
 
-        - name: Take the first key out of the records to publish
-          ansible.builtin.replace:
-            path: "{{ holdfast_home | expanduser }}/dns.zone"
-            regexp: '^(?=[^; ]+\._domainkey\.)'
-            replace: "; "
-          when: holdfast_home != ''
+    # A former node can no longer read it. The feature level may still be about to rise.
+    - name: Replace the cluster's secret
+      ansible.builtin.command:
+        argv: ["{{ holdfast_program }}", pki, rotate-secret, --config, "{{ holdfast_cluster.config }}"]
+      environment:
+        HOLDFAST_FLEET: "{{ holdfast_fleet_dir }}"
+      register: holdfast_secret
+      until: "'need a version' not in holdfast_secret.stderr"
+      retries: 15
+      delay: 2
+      changed_when: true
 
     - name: Note the generation
       ansible.builtin.copy:
@@ -64,9 +69,11 @@
           - Replace the keys and passwords in your own holdfast_files.
           - After a theft, have the former public certificates revoked, and their ACME account deactivated.
           - After a theft, replace the DKIM keys of your own domains, and have customers replace theirs.
+          - The links in earlier digests no longer work. If somebody forges bounces of forwarded mail with the former
+            secret, run `holdfast pki rotate-secret` once more.
           {% if holdfast_dkim is not skipped %}
           - Publish the DKIM record below. After a theft, wait until `holdfast dkim show` says that DNS has it.
-            Then run `holdfast dkim revoke` for the former active key, which that command names, and delete the record of
-            each revoked key. A key that was still waiting for its record is revoked already.
+            Then run `holdfast dkim revoke` for the former active key, which that command names. Delete the record of
+            each revoked key; the next run takes it out of dns.zone. A key that was still waiting is revoked already.
           {{ holdfast_dkim.stdout.split(': pending')[1].splitlines()[1] }}
           {% endif %}

@@ -23,25 +23,8 @@
 - name: Compare each node with the inventory
   ansible.builtin.import_tasks: compare.yml
 
-- name: Derive the DNS records and the firewall's rules
-  delegate_to: localhost
-  become: false
-  run_once: true
-  when: holdfast_home != ''
-  block:
-    - name: Write them for the inventory's addresses
-      ansible.builtin.command:
-        argv: "{{ [holdfast_program, 'inventory', holdfast_home | expanduser] + (['--dry-run'] if ansible_check_mode else []) }}"
-      check_mode: false
-      register: holdfast_derived
-      changed_when: holdfast_derived.stdout != ''
-      # The package of a rollback may be older than the command.
-      failed_when: holdfast_derived.rc != 0 and 'unrecognized subcommand' not in holdfast_derived.stderr
-
-    - name: Show what has changed
-      ansible.builtin.debug:
-        msg: "{{ holdfast_derived.stdout }}"
-      when: holdfast_derived.stdout != ''
+- name: Follow the inventory's addresses
+  ansible.builtin.import_tasks: derive.yml
 
 - name: Install the packages that the node needs
   ansible.builtin.include_tasks: packages.yml

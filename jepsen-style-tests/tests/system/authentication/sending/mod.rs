@@ -8,6 +8,7 @@ mod identity;
 mod keys;
 mod limits;
 mod onward;
+mod secret;
 
 use jepsen_style_tests::panel::smarthost::Login;
 use jepsen_style_tests::panel::{Panel, Tenant};
