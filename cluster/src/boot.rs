@@ -249,6 +249,7 @@ impl StartingNode {
             moves: Mutex::default(),
             kept_bodies: Default::default(),
             forwarders: Default::default(),
+            is_routine: settings.is_routine,
         });
         let peers = peers_of(&local, &settings.members);
         Ok(StartingNode { settings, machine, began, local, fence, peers })

@@ -10,7 +10,7 @@ use crate::clock;
 use crate::cluster::Cluster;
 use crate::limits::RETRY_PAUSE;
 use crate::peer::client::Peer;
-use crate::peer::frame::{PeerRequest, PeerResponse};
+use crate::peer::frame::{PeerRequest, PeerResponse, READER_WAITS};
 use crate::read_index::ReadIndex;
 use crate::sync::lock;
 
@@ -83,7 +83,11 @@ impl Cluster {
         if leader == self.id() {
             return self.applied_as_leader();
         }
-        match self.peer(leader)?.ask(PeerRequest::ReadIndex, Vec::new(), READ_INDEX_TIMEOUT).await {
+        match self
+            .peer(leader)?
+            .ask(PeerRequest::ReadIndex, vec![READER_WAITS.into()], READ_INDEX_TIMEOUT)
+            .await
+        {
             Ok((PeerResponse::Applied(entries), _)) => entries,
             _ => None,
         }

@@ -36,6 +36,8 @@ pub struct ClusterSettings {
     pub election_ms: (u64, u64),
     /// Heartbeat interval, ms.
     pub heartbeat_ms: u64,
+    /// Tells the commands that a follower may apply up to a heartbeat late.
+    pub is_routine: fn(&[u8]) -> bool,
     /// Called with the reason when Raft has stopped for good. The node must then exit.
     pub on_fatal: Box<dyn Fn(&str) + Send + Sync>,
     /// Entries that a leader keeps for a lagging follower, before it resorts to a snapshot.

@@ -1,7 +1,12 @@
 //! Sends a client's message to the keepers from the node that receives it. The first answer counts.
 //!
-//! The faster keeper paces the client. The slower one is served while that costs little memory,
-//! and otherwise gets the message from the leader later.
+//! Most mail is delivered before a second copy could matter. So a message goes to the keeper that
+//! is usually faster, and to the other only if that one fails or takes twice its time. The leader
+//! sends the second copy of mail that still waits.
+//!
+//! Both keepers get a message at once while the time of either is unknown. They also get one of
+//! several pieces, which could not change its keeper halfway. The faster one paces the client, and
+//! the slower one is served while that costs little memory.
 //!
 //! Delivery does not wait for the copy. A message that is settled meanwhile needs none, once a
 //! keeper has its waiting DSNs. That happens on a narrow link, and when the message's drop erases
@@ -36,6 +41,9 @@ const PIECES_BEHIND_MAX: usize = 16;
 /// Pause before a failed request goes to the keeper's next node.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// Shortest head start of the faster keeper. Between close datacenters, a sync alone can double a copy's time.
+const HEAD_START_MIN: Duration = Duration::from_millis(25);
+
 /// Time for a copy, after which a settled message no longer waits for it, and the link is tried.
 const SETTLED_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -51,6 +59,16 @@ struct LaneState {
 struct Lane {
     keeper: ClusterNumber,
     state: watch::Sender<LaneState>,
+}
+
+/// What the lanes of one request know of each other.
+#[derive(Default)]
+struct Race {
+    /// True if the request has a whole message. Only such requests tell the usual time of a copy.
+    is_whole: bool,
+    is_answered: AtomicBool,
+    /// True once a keeper has answered or failed, which ends the head start.
+    has_news: watch::Sender<bool>,
 }
 
 /// A piece on its lane. Unless it has arrived, dropping it leaves a gap.
@@ -108,7 +126,7 @@ impl FirstCopy {
             (!has_gap).then(|| (lane.clone(), Some(piece)))
         };
         let lanes = self.lanes.iter().filter_map(begin).collect();
-        self.race(lanes, Request::Piece { id, seq }.encode(bytes), None, deadline).await.is_some()
+        self.race(lanes, (Request::Piece { id, seq }.encode(bytes), false), None, deadline).await.is_some()
     }
 
     /// Sends the placed message. Returns the name of the first keeper that has placed it too, or
@@ -121,6 +139,7 @@ impl FirstCopy {
         deadline: Instant,
     ) -> Option<String> {
         let id = row.id;
+        let is_whole = pieces.is_empty();
         let request = Request::Copy { row: Box::new(row), notices: Vec::new(), pieces }.encode(body);
         let mut lanes = self.lanes.clone();
         // The leader may share a message before this node has applied the first keeper's arrival.
@@ -129,26 +148,32 @@ impl FirstCopy {
             lanes = FirstCopy::new(self.context.clone()).lanes;
         }
         let lanes = lanes.iter().map(|lane| (lane.clone(), None)).collect();
-        Some(match self.race(lanes, request, Some(id), deadline).await? {
+        Some(match self.race(lanes, (request, is_whole), Some(id), deadline).await? {
             Covered::By(keeper) => self.context.name_of(keeper),
             Covered::Settled => COPIES_NOT_NEEDED.into(),
         })
     }
 
-    /// Sends `request` on all `lanes`, in a task that outlives the first answer. It is withdrawn if
+    /// Sends `request` on `lanes`, in a task that outlives the first answer. It is withdrawn if
     /// the message `accepted` is settled first.
     async fn race(
         &self,
         lanes: Vec<(Lane, Option<PieceUnderWay>)>,
-        request: Bytes,
+        (request, is_whole): (Bytes, bool),
         accepted: Option<MessageId>,
         deadline: Instant,
     ) -> Option<Covered> {
         let (tell, told) = oneshot::channel();
         let context = self.context.clone();
         tokio::spawn(async move {
-            let is_answered = AtomicBool::new(false);
-            let send = |(lane, piece)| send(&context, lane, piece, request.clone(), &is_answered);
+            let race = Race { is_whole, ..Race::default() };
+            let faster =
+                faster_keeper(&context, lanes.iter().map(|(lane, _)| lane.keeper)).filter(|_| is_whole);
+            let send = |(lane, piece): (Lane, _)| {
+                let delay =
+                    faster.filter(|(keeper, _)| *keeper != lane.keeper).map(|(_, head_start)| head_start);
+                send(&context, (lane, delay), piece, request.clone(), &race)
+            };
             let mut sends: FuturesUnordered<_> = lanes.into_iter().map(send).collect();
             let first = async {
                 loop {
@@ -174,7 +199,8 @@ impl FirstCopy {
             if !is_copied {
                 return;
             }
-            is_answered.store(true, Ordering::Relaxed);
+            race.is_answered.store(true, Ordering::Relaxed);
+            race.has_news.send_replace(true);
             if let Ok(_memory) =
                 context.straggler_kib.try_acquire_many(request.len().div_ceil(1024) as u32 + 4)
             {
@@ -183,6 +209,18 @@ impl FirstCopy {
         });
         told.await.ok()
     }
+}
+
+/// Returns the keeper that is usually faster, with its head start. `None` unless the time of each is known.
+fn faster_keeper(
+    context: &FleetContext,
+    keepers: impl Iterator<Item = ClusterNumber>,
+) -> Option<(ClusterNumber, Duration)> {
+    let now = clock::now();
+    // An unknown time sorts first.
+    let (usual, keeper) =
+        keepers.map(|keeper| (context.peer(keeper, |peer| peer.copy_time(now)), keeper)).min()?;
+    Some((keeper, (2 * usual?).max(HEAD_START_MIN)))
 }
 
 /// Returns once the message has waited for [`SETTLED_PATIENCE`], and neither it nor a DSN about it is left.
@@ -201,21 +239,37 @@ async fn settled(context: &FleetContext, id: Option<MessageId>) {
     }
 }
 
-/// Repeats a request until it is stored, refused, or answered by the other keeper.
+/// Repeats a request until it is stored, refused, or answered by the other keeper, whose head start is `delay`.
 async fn send(
     context: &FleetContext,
-    lane: Lane,
+    (lane, delay): (Lane, Option<Duration>),
     piece: Option<PieceUnderWay>,
     request: Bytes,
-    is_answered: &AtomicBool,
+    race: &Race,
 ) -> Option<Covered> {
+    if let Some(delay) = delay {
+        tokio::time::timeout(delay, race.has_news.subscribe().wait_for(|has_news| *has_news)).await.ok();
+        if race.is_answered.load(Ordering::Relaxed) {
+            return None;
+        }
+    }
     if piece.is_none() {
         drop(lane.state.subscribe().wait_for(|state| state.pieces_under_way == 0).await);
     }
     for attempt in 0.. {
-        match context.ask((lane.keeper, attempt), Service::Copy, request.clone(), CALL_TIMEOUT).await {
-            Ok(Answer::Verdict(Verdict::Done)) => break,
-            _ if is_answered.load(Ordering::Relaxed) => return None,
+        let began = clock::now();
+        let answer = context.ask((lane.keeper, attempt), Service::Copy, request.clone(), CALL_TIMEOUT).await;
+        let is_stored = answer == Ok(Answer::Verdict(Verdict::Done));
+        if race.is_whole {
+            let now = clock::now();
+            context.peer(lane.keeper, |peer| peer.note_copy(is_stored.then(|| now - began), now));
+        }
+        if is_stored {
+            break;
+        }
+        race.has_news.send_replace(true);
+        match answer {
+            _ if race.is_answered.load(Ordering::Relaxed) => return None,
             Ok(Answer::Verdict(Verdict::LacksContent)) => {
                 if needs_no_copy(context, (lane.keeper, attempt), &request).await {
                     return Some(Covered::Settled);

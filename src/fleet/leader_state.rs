@@ -68,6 +68,12 @@ impl LeaderState {
         result
     }
 
+    /// See [`PendingUpdates::uncopied`].
+    pub(super) fn uncopied(&self, keepers: &[ClusterNumber], now: Instant) -> Option<usize> {
+        let all = lock(&self.pending_updates);
+        PendingUpdates::uncopied(keepers.iter().filter_map(|keeper| all.get(keeper)), now)
+    }
+
     /// Works on the feed for `home`.
     pub(super) fn stored<T>(&self, home: ClusterNumber, work: impl FnOnce(&mut StoredFeed) -> T) -> T {
         work(lock(&self.stored).entry(home).or_insert_with(|| StoredFeed::new(nonce())))

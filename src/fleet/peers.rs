@@ -11,6 +11,9 @@ use super::wire::Report;
 /// Time without a good report after which a cluster counts as away.
 pub(super) const AWAY_AFTER: Duration = Duration::from_secs(5);
 
+/// Age from which the time of a keeper's copies is measured anew.
+const COPY_TIME_KEPT_FOR: Duration = Duration::from_secs(10);
+
 /// A cluster's last report.
 #[derive(Clone, Debug)]
 pub struct Heard {
@@ -40,6 +43,8 @@ pub(super) struct Peer {
     pub(super) is_compared: bool,
     /// Its nodes that did not answer this node's last trial as leader.
     pub(super) unreached: BTreeSet<u64>,
+    /// The usual time of this node's copies to it, and when the last was stored.
+    pub(super) copy_time: Option<(Duration, Instant)>,
 }
 
 impl Peer {
@@ -54,6 +59,7 @@ impl Peer {
             called_at: None,
             is_compared: false,
             unreached: BTreeSet::new(),
+            copy_time: None,
         }
     }
 
@@ -77,6 +83,17 @@ impl Peer {
         !refuses && now < self.usable_at + AWAY_AFTER
     }
 
+    /// Returns the usual time of a copy, unless the last one failed or was long ago.
+    pub(super) fn copy_time(&self, now: Instant) -> Option<Duration> {
+        self.copy_time.filter(|(_, at)| now < *at + COPY_TIME_KEPT_FOR).map(|(usual, _)| usual)
+    }
+
+    /// Notes a copy that was stored after `took`, or that failed.
+    pub(super) fn note_copy(&mut self, took: Option<Duration>, now: Instant) {
+        let usual = self.copy_time(now);
+        self.copy_time = took.map(|took| (usual.map_or(took, |usual| (3 * usual + took) / 4), now));
+    }
+
     /// True if `known` has a closing without an heir, and this cluster, `home`, may still report one.
     pub(super) fn may_name_heir(&self, home: ClusterNumber, known: Standing, now: Instant) -> bool {
         let differs = self.heard.as_ref().is_none_or(|heard| heard.report.roster.standing(home) != known);
@@ -94,6 +111,18 @@ impl Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_time_of_copies_is_forgotten_after_a_failure_and_after_a_pause() {
+        let now = holdfast_base::clock::now();
+        let ms = Duration::from_millis;
+        let mut peer = Peer::new(now);
+        peer.note_copy(Some(ms(8)), now);
+        peer.note_copy(Some(ms(16)), now);
+        assert_eq!([now, now + COPY_TIME_KEPT_FOR].map(|at| peer.copy_time(at)), [Some(ms(10)), None]);
+        peer.note_copy(None, now);
+        assert_eq!(peer.copy_time(now), None);
+    }
 
     #[test]
     fn p4_adoption_waits_for_a_living_home_to_name_its_heir() {

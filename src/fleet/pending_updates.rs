@@ -12,7 +12,7 @@ use super::wire::KeeperProgress;
 
 /// Most pending updates. More are forgotten, and a new comparison of all rows finds them.
 const PENDING_MAX: usize = 250_000;
-/// Time for the receiving node's copy to show in the keeper's feed.
+/// Time for the receiving node's copy to show in the keeper's feed, or for the message to be settled without it.
 const FIRST_COPY_WAIT: Duration = Duration::from_secs(2);
 
 /// One pending update.
@@ -66,7 +66,7 @@ impl PendingUpdates {
         })
     }
 
-    /// Notes a message whose receiving node sends the copy.
+    /// Notes a message whose receiving node may send the copy.
     pub(super) fn expect_copy(&mut self, id: MessageId, now: Instant) {
         self.entry(id, now);
     }
@@ -212,11 +212,19 @@ impl PendingUpdates {
         self.is_compared && self.all.values().all(|update| update.since > time)
     }
 
-    /// Counts the messages that the keeper may lack; `None` until all rows were compared.
-    pub(super) fn lacking(&self, now: Instant) -> Option<usize> {
+    /// Returns the messages that the keeper may lack.
+    fn lacking(&self, now: Instant) -> impl Iterator<Item = &MessageId> {
         let is_overdue =
-            |update: &PendingUpdate| update.is_first_copy && now >= update.since + FIRST_COPY_WAIT;
-        self.is_compared.then(|| self.all.values().filter(|it| it.lacks_content || is_overdue(it)).count())
+            move |update: &PendingUpdate| update.is_first_copy && now >= update.since + FIRST_COPY_WAIT;
+        self.all.iter().filter(move |(_, it)| it.lacks_content || is_overdue(it)).map(|(id, _)| id)
+    }
+
+    /// Counts the messages that none of `keepers` may have; `None` until all rows were compared with one.
+    pub(super) fn uncopied<'a>(keepers: impl Iterator<Item = &'a Self>, now: Instant) -> Option<usize> {
+        let compared = Vec::from_iter(keepers.filter(|it| it.is_compared));
+        // Each keeper lacks some mail that went to the other first.
+        let is_unconfirmed = |id: &&MessageId| compared.iter().all(|it| it.all.contains_key(*id));
+        compared.iter().map(|it| it.lacking(now).filter(is_unconfirmed).count()).min()
     }
 
     pub(super) fn progress(&self, now: Instant) -> KeeperProgress {
@@ -231,6 +239,23 @@ mod tests {
     use super::*;
 
     const ID: MessageId = MessageId(1);
+
+    fn uncopied(keepers: &[&PendingUpdates], now: Instant) -> Option<usize> {
+        PendingUpdates::uncopied(keepers.iter().copied(), now)
+    }
+
+    #[test]
+    fn mail_that_one_keeper_has_is_not_uncopied() {
+        let now = holdfast_base::clock::now();
+        let [first, second] = [1, 2].map(|own| {
+            let mut pending_updates = PendingUpdates::default();
+            pending_updates.compared(0);
+            (1..=3).for_each(|n| pending_updates.expect_copy(MessageId(n), now));
+            pending_updates.copy_seen(MessageId(own));
+            pending_updates
+        });
+        assert_eq!(uncopied(&[&first, &second], now + FIRST_COPY_WAIT), Some(1));
+    }
 
     #[test]
     fn a_change_during_a_batch_is_still_owed() {
@@ -277,11 +302,18 @@ mod tests {
         let now = holdfast_base::clock::now();
         pending_updates.compared(0);
         pending_updates.expect_copy(ID, now);
-        assert_eq!([now, now + FIRST_COPY_WAIT].map(|at| pending_updates.lacking(at)), [Some(0), Some(1)]);
+        assert_eq!(
+            [now, now + FIRST_COPY_WAIT].map(|at| uncopied(&[&pending_updates], at)),
+            [Some(0), Some(1)]
+        );
         (0..=PENDING_MAX as u128).for_each(|n| pending_updates.owe(MessageId(n), None, now));
         pending_updates.compared(0);
         assert_eq!(
-            (pending_updates.len(), pending_updates.lacking(now), pending_updates.progress(now).behind_ms),
+            (
+                pending_updates.len(),
+                uncopied(&[&pending_updates], now),
+                pending_updates.progress(now).behind_ms
+            ),
             (1, None, None)
         );
     }

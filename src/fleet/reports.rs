@@ -73,10 +73,7 @@ pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) 
         let progress =
             |keeper: &ClusterNumber| (*keeper, leader_state.pending_updates(*keeper, |it| it.progress(now)));
         report.keepers = keepers.iter().map(progress).collect();
-        let lacking = keepers
-            .iter()
-            .filter_map(|keeper| leader_state.pending_updates(*keeper, |it| it.lacking(now)))
-            .min();
+        let lacking = leader_state.uncopied(&keepers, now);
         report.uncopied = lacking.map_or(own, |it| own.min(report.uncopied + it as u64));
     }
     Some(report)

@@ -17,11 +17,13 @@ pub(super) async fn apply(
     from: ClusterNumber,
     updates: Vec<Update>,
 ) -> Result<Vec<Verdict>, String> {
-    if updates.is_empty() {
-        return Ok(Vec::new());
-    }
     let dropped: Vec<Option<MessageId>> = {
         let queue = lock(&context.queue);
+        // Most drops reach the keeper that never got the copy. One that arrives later is listed, and dropped again.
+        let changes_nothing = |it: &Update| matches!(it, Update::Drop { id, .. } if !queue.has_row(*id) && queue.piece_bodies(*id).is_empty());
+        if updates.iter().all(changes_nothing) {
+            return Ok(vec![Verdict::Done; updates.len()]);
+        }
         let is_drop = |it: &Update| matches!(it, Update::Drop { id, .. } if queue.has_row(*id));
         updates.iter().map(|update| is_drop(update).then(|| update.id())).collect()
     };

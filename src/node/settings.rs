@@ -7,9 +7,9 @@ use holdfast_base::config::Config;
 use holdfast_base::own_hosts::Identity;
 use holdfast_base::tls::certificate;
 use holdfast_cluster::PeerTls;
-use holdfast_core::queue::Queue;
 use holdfast_core::queue::retry::Backoff;
 use holdfast_core::queue::tables::routes::AddressFamily;
+use holdfast_core::queue::{Command, Queue};
 use holdfast_events::maillog::MailLog;
 use holdfast_relay::deliver::client::connection::Dialer;
 use holdfast_relay::deliver::client::credentials::HostCredentials;
@@ -74,6 +74,7 @@ pub fn cluster_settings(
         },
         election_ms: (config.cluster.election_min.ms(), config.cluster.election_max.ms()),
         heartbeat_ms: config.cluster.heartbeat.ms(),
+        is_routine: Command::is_routine,
         on_fatal: Box::new(move |why| end(why)),
         keep_entries: config.storage.keep_entries,
         checkpoint_after: config.storage.young_horizon.0,

@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_storage::LogPosition;
+use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::timeout_at;
 
@@ -16,7 +18,7 @@ use crate::clock;
 use crate::lease::{SentAppend, UnansweredAppends};
 use crate::limits::APPEND_TIMEOUT;
 use crate::raft::codec::entry_to_stored;
-use crate::raft::types::{TypeConfig, log_id, position, raft_vote, stored_vote};
+use crate::raft::types::{Entry, TypeConfig, log_id, position, raft_vote, stored_vote};
 use crate::sync::lock;
 
 /// A leader's connection to one follower. It is unusable after any error or rejection.
@@ -56,6 +58,16 @@ impl AppendConnection {
     /// Returns the time spent waiting for the next answer.
     pub(super) fn waited(&self) -> Duration {
         clock::now().saturating_duration_since(self.waiting_since)
+    }
+
+    /// Returns the last of `entries` of whose commit the follower must hear at once.
+    pub(super) fn last_awaited(&self, entries: &[Entry]) -> Option<LogPosition> {
+        let is_waiting = !entries.is_empty() && self.local.forwarders.is_waiting(self.target);
+        let is_routine = |entry: &Entry| match &entry.payload {
+            EntryPayload::Normal(proposal) => (self.local.is_routine)(&proposal.command),
+            EntryPayload::Blank | EntryPayload::Membership(_) => false,
+        };
+        entries.iter().rfind(|entry| is_waiting || !is_routine(entry)).map(|entry| position(&entry.log_id))
     }
 
     /// Sends a request. Cancelling this call leaves the connection unusable.

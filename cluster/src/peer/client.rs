@@ -44,6 +44,8 @@ pub(crate) struct LocalNode {
     pub(crate) moves: Mutex<BTreeMap<(u64, String), String>>,
     pub(crate) kept_bodies: KeptBodies,
     pub(crate) forwarders: Forwarders,
+    /// See [`crate::ClusterSettings::is_routine`].
+    pub(crate) is_routine: fn(&[u8]) -> bool,
 }
 
 impl LocalNode {

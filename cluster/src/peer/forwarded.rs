@@ -56,11 +56,16 @@ impl<F: FnMut()> Drop for OnDrop<F> {
 pub(crate) struct Forwarders(Mutex<BTreeSet<(u64, Bytes)>>);
 
 impl Forwarders {
-    /// Notes that node `from` has the body of `proposal`, until the result is dropped.
-    pub(super) fn note<'a>(&'a self, from: u64, proposal: &Proposal) -> Option<impl Drop + use<'a>> {
-        let key = is_worth_omitting(proposal).then(|| (from, proposal.command.clone()))?;
+    /// Notes that node `from` has forwarded `proposal`, until the result is dropped.
+    pub(super) fn note<'a>(&'a self, from: u64, proposal: &Proposal) -> impl Drop + use<'a> {
+        let key = (from, proposal.command.clone());
         lock(&self.0).insert(key.clone());
-        Some(OnDrop(move || _ = lock(&self.0).remove(&key)))
+        OnDrop(move || _ = lock(&self.0).remove(&key))
+    }
+
+    /// True if node `id` may wait for an entry that it has not been sent yet.
+    pub(super) fn is_waiting(&self, id: u64) -> bool {
+        lock(&self.0).range((id, Bytes::new())..).next().is_some_and(|(from, _)| *from == id)
     }
 
     /// Takes the bodies that node `to` has out of `entries`.

@@ -56,6 +56,9 @@ pub(crate) struct AppendHead {
 /// [`OmittedBody`] follows the [`AppendHead`]. Earlier versions send 0, and ignore the field.
 pub(crate) const OMITS_BODIES: u64 = 1;
 
+/// The raw bytes of a [`PeerRequest::ReadIndex`] for which a reader waits. Earlier versions ignore them.
+pub(crate) const READER_WAITS: &[u8] = &[1];
+
 /// A body that an append omits. See [`super::forwarded`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub(crate) struct OmittedBody {

@@ -102,7 +102,14 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
         (PeerRequest::Status, Some(_)) => (PeerResponse::Status, encode(&cluster.own_report()).into()),
         (PeerRequest::Seen, Some(raft)) => plain(PeerResponse::Seen(repair::peer_view(cluster, raft, from))),
         (PeerRequest::Question, Some(_)) => Box::pin(cluster.answer(raw)).await,
-        (PeerRequest::ReadIndex, Some(_)) => plain(PeerResponse::Applied(cluster.applied_as_leader())),
+        (PeerRequest::ReadIndex, Some(raft)) => {
+            let applied = cluster.applied_as_leader();
+            if raw == frame::READER_WAITS {
+                // The follower may not have heard of the last commits. A heartbeat tells it.
+                raft.trigger().heartbeat().await.ok();
+            }
+            plain(PeerResponse::Applied(applied))
+        }
     }
 }
 

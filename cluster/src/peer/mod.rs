@@ -12,6 +12,7 @@
 //! | `access` | authorization by membership |
 //! | `client`, `network` | outgoing requests, and openraft's network on top |
 //! | `append_connection`, `heartbeat` | outgoing appends and heartbeats |
+//! | `commit_notices` | commits that wait for the next append |
 //! | `forwarded` | bodies that do not return to the node that has forwarded them |
 //! | `server`, `pending_handshakes` | incoming connections |
 //! | `handlers` | the answer to each request |
@@ -21,6 +22,7 @@
 mod access;
 mod append_connection;
 pub(crate) mod client;
+mod commit_notices;
 mod forwarded;
 pub(crate) mod frame;
 mod handlers;

@@ -21,6 +21,7 @@ use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
 use super::append_connection::AppendConnection;
 use super::client::{LocalNode, Peer, PeerError};
+use super::commit_notices::{Append, CommitNotices};
 use super::frame::{self, PeerRequest, PeerResponse};
 use super::heartbeat::HeartbeatSender;
 use crate::clock;
@@ -124,6 +125,7 @@ struct AppendStream<'s, S> {
     is_catching_up: bool,
     connection: AppendConnection,
     stall: StalledStream,
+    notices: CommitNotices,
     spare: &'s mut Option<AppendConnection>,
 }
 
@@ -150,8 +152,13 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_
                     Some(request) => {
                         let previous = request.prev_log_id.as_ref().map(position);
                         let commit = request.leader_commit.as_ref().map(position);
-                        if self.stall.is_stalled(previous, commit, request.entries.is_empty()) {
+                        let is_empty = request.entries.is_empty();
+                        if self.stall.is_stalled(previous, commit, is_empty) {
                             return Some((Err(broken("what it reads was given up, or is being mended")), None));
+                        }
+                        let awaited = self.connection.last_awaited(&request.entries);
+                        if !self.notices.must_send(Append { previous, commit, is_empty, awaited }) {
+                            continue;
                         }
                         self.is_catching_up = is_large(&request);
                         if let Err(why) = self.connection.send(request).await {
@@ -240,6 +247,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 is_catching_up: false,
                 connection,
                 stall,
+                notices: CommitNotices::default(),
                 spare: &mut self.spare,
             };
             let stream =

@@ -300,6 +300,12 @@ impl Command {
         feature_level::is_known(*level).then_some((*level, id))
     }
 
+    /// True if an encoded command only moves mail or time on, so that nobody waits to see it on a follower.
+    pub fn is_routine(bytes: &[u8]) -> bool {
+        // Accept, Piece, Settle and Tick; and the fleet's Piece, Copy and Update.
+        matches!(bytes, [_, 0 | 1 | 3 | 4, ..] | [_, 17, 7..=9, ..])
+    }
+
     /// Reads a command.
     ///
     /// # Errors

@@ -246,6 +246,11 @@ fn golden_commands() {
         assert_golden(name, &command.encode());
         assert_eq!(Command::decode(&command.encode()).expect("what was encoded"), command);
         assert_eq!(Command::peek_new_mail(&command.encode()), new_mail(&command));
+        let is_routine = matches!(
+            command,
+            Command::Accept { .. } | Command::Piece { .. } | Command::Settle { .. } | Command::Tick { .. }
+        );
+        assert_eq!(Command::is_routine(&command.encode()), is_routine, "{name}");
     }
 }
 

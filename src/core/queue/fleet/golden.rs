@@ -52,7 +52,12 @@ fn golden_fleet() {
     ];
     let mut log = Vec::new();
     for (change, body_bytes) in commands.into_iter().zip([0, 9, 0, 9].into_iter().chain([0; 8])) {
+        let is_routine = matches!(
+            change,
+            FleetCommand::Piece { .. } | FleetCommand::Copy { .. } | FleetCommand::Update(_)
+        );
         let command = Command::Fleet { change };
+        assert_eq!(Command::is_routine(&command.encode()), is_routine, "{command:?}");
         assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(&command));
         log.extend(command.encode());
         log.extend(world.apply(command, body_bytes).encode());
