@@ -17,6 +17,7 @@ pub(super) const CONFIRM_ATTEMPTS_MAX: u32 = 3;
 
 /// Waits until the follower has synced its log up to `last`, the end of a snapshot. Returns the
 /// follower's vote.
+#[expect(clippy::result_large_err, reason = "the error type is openraft's")]
 pub(crate) async fn confirm<L: RaftNetworkV2<TypeConfig>>(
     link: &mut L,
     vote: Vote,

@@ -187,7 +187,7 @@ fn tried(shared: &Shared, recipient: &str) -> usize {
 fn refusal(shared: &Shared, line: &str) -> Option<String> {
     let mut refusals = lock(&shared.refusals);
     let reply = refusals.iter().find(|(start, _)| line.starts_with(*start))?.1.clone();
-    if shared.refusals_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)) == Ok(1) {
+    if shared.refusals_left.try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)) == Ok(1) {
         refusals.clear();
     }
     Some(reply)

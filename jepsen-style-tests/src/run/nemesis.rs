@@ -489,7 +489,7 @@ impl Nemesis {
                 let status = fail_a_sync(nodes, victim)?;
                 let broken = broken(&[victim], &[victim], format!("a sync of {victim} failed"))?;
                 // That is how it ends if it cannot trust its disk.
-                let ended = Some((victim, status)).filter(|_| status != Some(4));
+                let ended = (status != Some(4)).then_some((victim, status));
                 Some(Broken { ended: ended.into_iter().collect(), ..broken })
             }
             Harm::WallClock => {

@@ -106,7 +106,7 @@ pub(super) fn remedy(text: &str, number: usize) -> Option<Remedy> {
     }
     let known = Vec::from_iter(reference.iter().filter(|it| it.name == entry.name));
     if let Some(known) = known.iter().find(|it| it.section.0 == header) {
-        return Some(Remedy::Example(known.example())).filter(|_| !known.text.ends_with('['));
+        return (!known.text.ends_with('[')).then(|| Remedy::Example(known.example()));
     }
     if let Some(ours) = counterpart(name) {
         return Some(Remedy::Misplaced(format!("{name} is Postfix's name: {ours}")));

@@ -48,7 +48,7 @@ struct QueueScan {
 impl QueueScan {
     fn new(messages: &MessageTable, now: ClusterTime) -> QueueScan {
         let recent_from = MessageId::new(ClusterTime(now.0.saturating_sub(RECENT_MS)), 0, 0, 0);
-        let postponed = Some(recent_from).filter(|_| messages.totals().messages >= LONG_QUEUE);
+        let postponed = (messages.totals().messages >= LONG_QUEUE).then_some(recent_from);
         QueueScan { seen: postponed, postponed, ..QueueScan::default() }
     }
 

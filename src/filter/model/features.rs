@@ -56,7 +56,7 @@ impl TryFrom<String> for Features {
     fn try_from(text: String) -> Result<Features, &'static str> {
         let bytes = BASE64.decode(text.as_bytes()).or(Err("features are not in base64"))?;
         let slots =
-            Vec::from_iter(bytes.chunks_exact(3).map(|it| u32::from_be_bytes([0, it[0], it[1], it[2]])));
+            Vec::from_iter(bytes.as_chunks().0.iter().map(|&[a, b, c]| u32::from_be_bytes([0, a, b, c])));
         let is_valid =
             slots.is_sorted_by(|a, b| a < b) && slots.last().is_none_or(|it| (*it as usize) < SLOTS);
         is_valid.then_some(Features(slots)).ok_or("features are out of order or range")
@@ -102,7 +102,7 @@ impl Features {
 
     /// Adds a feature by FNV-1a, whose upper bits are folded in.
     fn add(&mut self, prefix: &str, word: &str) {
-        let bytes = prefix.bytes().chain([b':']).chain(word.bytes());
+        let bytes = prefix.bytes().chain(*b":").chain(word.bytes());
         let hash = bytes
             .fold(0xcbf2_9ce4_8422_2325_u64, |hash, it| (hash ^ u64::from(it)).wrapping_mul(0x100_0000_01b3));
         self.0.push(((hash ^ hash >> 20 ^ hash >> 40) % SLOTS as u64) as u32);

@@ -107,7 +107,7 @@ async fn save(cx: Context) -> PageResult {
             cx.raw_field(name).lines().map(str::trim).filter(|it| !it.is_empty()).map(String::from),
         )
     };
-    let managers = Some(lines("managers")).filter(|_| cx.checked("is_group"));
+    let managers = cx.checked("is_group").then(|| lines("managers"));
     let update = HolderUpdate { aliases: lines("aliases"), managers, same_person: cx.checked("same_person") };
     let saved = cx.caller()?.set_mailbox_holder(place(&cx), &update, cx.version().as_ref()).await;
     finish(cx, saved, "The addresses are saved.").await

@@ -49,7 +49,7 @@ impl OpenHandOffs {
         let mut renew_at = clock::after(RENEW_INTERVAL);
         while !listed.is_empty() {
             self.context.shared_settings.background().rest(POLL_INTERVAL).await;
-            let known = Some(&listed[..]).filter(|_| clock::now() < renew_at);
+            let known = (clock::now() < renew_at).then_some(&listed[..]);
             if let Some(committed) = self.commit(known, clock::after(RENEW_INTERVAL)).await {
                 listed = committed;
                 renew_at = clock::after(RENEW_INTERVAL);

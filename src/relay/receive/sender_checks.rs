@@ -148,6 +148,7 @@ impl SenderChecks {
     ///
     /// # Errors
     /// The deferral, with the findings if the checks have run.
+    #[expect(clippy::result_large_err, reason = "the findings are as large in the other case")]
     pub(super) async fn finish(
         self,
         client: Option<IpAddr>,

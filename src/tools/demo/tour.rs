@@ -107,7 +107,7 @@ impl Tour<'_> {
         let quarantined = items(&quarantine).len();
         self.print(&accounts, &api.api_key, quarantined, (&login, &signed));
         api.api("POST", &format!("{filter}/digests"), Value::Null).await?;
-        for round in 0.. {
+        for round in 0..=usize::MAX {
             // The visitor may have removed the mailbox or revoked the key.
             drop(self.send_mail(round).await);
             drop(self.publish_records(&mut api).await);

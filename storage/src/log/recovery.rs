@@ -358,8 +358,7 @@ mod tests {
         bytes.resize(bytes.len() + 4 * BLOCK, 0);
         let whole = scan(&keys, &bytes);
         assert!(whole.holes.is_empty() && whole.records.len() == 18);
-        for victim in 0..18 {
-            let l = whole.records[victim].location;
+        for (victim, l) in whole.records.iter().map(|record| record.location).enumerate() {
             for at in [0, 40, record::HEADER_BYTES, record::HEADER_BYTES + l.head_bytes as usize - 1] {
                 let mut bad = bytes.clone();
                 bad[l.offset as usize + at] ^= 0x40;

@@ -64,7 +64,8 @@ impl<T: Columns> Page<T> {
         });
         let stride: usize = widths.iter().sum();
         let mut bytes = vec![0; Self::HEAD_BYTES + items.len() * stride + PADDING_BYTES];
-        for (column, head) in bytes[..Self::HEAD_BYTES].chunks_exact_mut(COLUMN_HEAD_BYTES).enumerate() {
+        let (heads, _) = bytes[..Self::HEAD_BYTES].as_chunks_mut::<COLUMN_HEAD_BYTES>();
+        for (column, head) in heads.iter_mut().enumerate() {
             head[..8].copy_from_slice(&lowest[column].to_le_bytes());
             head[8] = widths[column] as u8;
         }
@@ -146,7 +147,8 @@ impl<T> Encode for Page<T> {
 impl<T: Columns, Context> Decode<Context> for Page<T> {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Page<T>, DecodeError> {
         let (len, bytes): (u32, Vec<u8>) = Decode::decode(decoder)?;
-        let widths = || bytes.chunks_exact(COLUMN_HEAD_BYTES).take(T::COUNT).map(|head| u32::from(head[8]));
+        let (heads, _) = bytes.as_chunks::<COLUMN_HEAD_BYTES>();
+        let widths = || heads.iter().take(T::COUNT).map(|head| u32::from(head[8]));
         let stride: u32 = widths().sum();
         let expected = Self::HEAD_BYTES as u64 + u64::from(len) * u64::from(stride) + PADDING_BYTES as u64;
         if bytes.len() as u64 != expected || widths().any(|width| width > 8) {
