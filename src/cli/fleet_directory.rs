@@ -86,11 +86,10 @@ fn node_files(directory: &Path) -> std::io::Result<BTreeMap<String, PathBuf>> {
 
 /// Returns `node.toml`, or else the `node-N.toml` with the lowest number.
 fn node_file(directory: &Path) -> Option<PathBuf> {
-    let number =
-        |path: &Path| match path.file_name()?.to_str()?.strip_prefix("node")?.strip_suffix(".toml")? {
-            "" => Some(0),
-            rest => rest.strip_prefix('-')?.parse::<u64>().ok(),
-        };
+    let number = |path: &Path| match path.file_name()?.to_str()?.strip_circumfix("node", ".toml")? {
+        "" => Some(0),
+        rest => rest.strip_prefix('-')?.parse::<u64>().ok(),
+    };
     let paths = std::fs::read_dir(directory).ok()?.flatten().map(|entry| entry.path());
     paths.filter_map(|path| Some((number(&path)?, path))).min().map(|(_, path)| path)
 }

@@ -150,5 +150,5 @@ pub async fn probe(socket: &Path) -> Result<(), ScanError> {
     let sample = format!("Subject: probe\r\nContent-Type: text/plain\r\n\r\n{}\r\n", GTUBE.0);
     let scored = scan(socket, &vec![("Queue-Id", "probe".into())], &Source::Whole(sample.into())).await?;
     let is_found = scored.points > 0.0 && scored.rules.iter().any(|rule| rule.name == GTUBE.1);
-    is_found.then_some(()).ok_or(ScanError::Nonsense("takes the standard sample of spam, GTUBE, for clean"))
+    is_found.ok_or(ScanError::Nonsense("takes the standard sample of spam, GTUBE, for clean"))
 }

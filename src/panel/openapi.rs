@@ -147,7 +147,7 @@ fn parameters(route: &Route, query: &Value) -> Vec<Value> {
             "name": name, "in": place, "required": required, "description": description, "schema": schema,
         }));
     };
-    for name in route.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')) {
+    for name in route.path.split('/').filter_map(|part| part.strip_circumfix('{', '}')) {
         let description = match name {
             "domain" => "The domain's name.".into(),
             "mailbox" => "The part of the address before the @.".into(),

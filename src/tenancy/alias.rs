@@ -46,7 +46,7 @@ pub fn check_control(name: &str, settings: &DomainSettings) -> Result<(), Fault>
     };
     let ending = if name.starts_with('.') { name.into() } else { format!("@{name}") };
     let fault = || ("control_address", format!("the control address must be one of {name}"));
-    control.ends_with(&ending).then_some(()).ok_or_else(fault)
+    control.ends_with(&ending).ok_or_else(fault)
 }
 
 /// Returns the settings with which `name` follows `main`, whose own are `of_main`.

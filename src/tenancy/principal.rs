@@ -98,7 +98,7 @@ impl DomainAccess {
     /// Refuses unless the claim is proven.
     pub fn require_owner(&self) -> ServiceResult<()> {
         let refusal = || format!("Verify first that {} is yours, with its TXT record.", self.domain.name);
-        self.is_owner().then_some(()).ok_or_else(|| ServiceError::Refused(refusal()))
+        self.is_owner().ok_or_else(|| ServiceError::Refused(refusal()))
     }
 
     /// Describes an act in this domain.
@@ -274,7 +274,7 @@ impl Principal {
             Some(least) if permission.detail() >= Some(least) => UNCONFIRMED.into(),
             _ => format!("This needs the permission \"{}\" ({}).", permission.label(), permission.word()),
         };
-        self.has(permission).then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal()))
+        self.has(permission).ok_or_else(|| ServiceError::Forbidden(refusal()))
     }
 
     /// True if the caller's limit to some domains, if any, includes `domain`.

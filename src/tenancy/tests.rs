@@ -137,7 +137,7 @@ fn fields_of_a_newer_version_are_kept_or_stop_this_one() {
     assert_eq!(bench.view().get(&key("restricted")).unwrap().unwrap()["retention_days"], 99);
 
     bench.change(|tx| extend(tx, "restricted", "needs"));
-    assert!(matches!(Customer::load(&bench.view(), &customer.id), Err(ServiceError::Unreadable)));
+    std::assert_matches!(Customer::load(&bench.view(), &customer.id), Err(ServiceError::Unreadable));
     assert!(bench.change(|tx| customer.save(tx)).is_err());
 }
 
@@ -149,7 +149,7 @@ fn a_quota_holds_when_two_changes_race() {
     bench.change(|tx| (2..=domain::DOMAINS_MAX).for_each(|n| drop(claim(tx, n))));
     let racers = [0, 1].map(|n| bench.prepare(|tx| claim(tx, n).unwrap()).1);
     assert_eq!(racers.map(|effects| bench.commit(effects)), [true, false]);
-    assert!(matches!(bench.change(|tx| claim(tx, 1)), Err(ServiceError::Refused(_))));
+    std::assert_matches!(bench.change(|tx| claim(tx, 1)), Err(ServiceError::Refused(_)));
     assert_eq!(bench.view().names(&Domain::prefix(&id)).len(), domain::DOMAINS_MAX);
 }
 

@@ -207,7 +207,7 @@ mod tests {
         assert_eq!((custody.id.as_str(), custody.nodes, custody.power.len()), ("4F2A", vec![1, 3], 2));
         let line = "1970-01-01T00:00:01.000Z node-2 holdfast/erase[7]: 4F2A: erased, lag=0.8";
         let told = custody_line(2, line);
-        assert!(matches!(told, Some((1000, What::Erased { node: 2, lag: 800, .. }))), "{told:?}");
+        std::assert_matches!(told, Some((1000, What::Erased { node: 2, lag: 800, .. })), "{told:?}");
         assert!(
             custody_line(1, "2026-03-01T01:00:00.250+01:00 node-1 holdfast/qmgr[7]: 4F2A: removed").is_none()
         );
@@ -229,10 +229,10 @@ mod tests {
     #[test]
     fn standard_error_tells_what_became_of_damage() {
         let fetched = "2026-03-01T00:00:00Z  WARN holdfast_cluster::recovery::repair: a damaged body was fetched from another node index=7";
-        assert!(matches!(told_by(2, fetched), Some(What::Repaired { node: 2 })));
+        std::assert_matches!(told_by(2, fetched), Some(What::Repaired { node: 2 }));
         let came = "2026-03-01T00:00:00Z  INFO the bodies of a snapshot are here last=9 rows=4 bodies=3 fetched=0 bytes=0";
-        assert!(matches!(told_by(1, came), Some(What::Snapshot { node: 1, bodies: 3 })));
-        assert!(matches!(told_by(1, "thread 'x' panicked at y"), Some(What::Panicked { .. })));
+        std::assert_matches!(told_by(1, came), Some(What::Snapshot { node: 1, bodies: 3 }));
+        std::assert_matches!(told_by(1, "thread 'x' panicked at y"), Some(What::Panicked { .. }));
         assert!(told_by(1, "INFO this node leads").is_none());
     }
 

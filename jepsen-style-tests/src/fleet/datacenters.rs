@@ -336,7 +336,7 @@ impl Fleet {
                 said = text_of(&output);
                 output.status.success()
             });
-            is_well.then_some(()).ok_or_else(|| format!("{name} says:\n{said}"))
+            is_well.ok_or_else(|| format!("{name} says:\n{said}"))
         })
     }
 

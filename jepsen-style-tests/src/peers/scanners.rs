@@ -160,7 +160,7 @@ impl Daemon {
         drop(fs::remove_file(&self.socket));
         let leader = self.leader.insert(self.command.spawn().expect("the scanner is unpacked"));
         wait_for("the scanner to answer", PATIENCE, || {
-            assert!(matches!(leader.try_wait(), Ok(None)), "{:?} has ended", self.command);
+            std::assert_matches!(leader.try_wait(), Ok(None), "{:?} has ended", self.command);
             ask(&self.socket, self.ping).is_ok_and(|answer| answer.to_lowercase().contains("pong"))
         });
     }

@@ -253,7 +253,7 @@ impl Shared {
 /// The node that has the end `port` of a connection to our port `own`.
 fn caller(dir: &Path, port: u16, own: u16) -> Option<u64> {
     caller_by(port, own, |file| {
-        file.strip_prefix(dir).ok()?.to_str()?.strip_prefix("node-")?.strip_suffix(".toml")?.parse().ok()
+        file.strip_prefix(dir).ok()?.to_str()?.strip_circumfix("node-", ".toml")?.parse().ok()
     })
 }
 
@@ -355,7 +355,7 @@ mod tests {
         assert_eq!(comes(&mut one), None);
         let mut again = TcpStream::connect((Ipv4Addr::LOCALHOST, relays.ports[0])).unwrap();
         again.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        assert!(matches!(again.read(&mut [0]), Ok(0) | Err(_)), "nor is a new one taken");
+        std::assert_matches!(again.read(&mut [0]), Ok(0) | Err(_), "nor is a new one taken");
         relays.mend().unwrap();
         let mut mended = TcpStream::connect((Ipv4Addr::LOCALHOST, relays.ports[0])).unwrap();
         assert!(is_quiet(&mut mended), "it stands");

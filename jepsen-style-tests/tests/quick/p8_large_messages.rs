@@ -26,8 +26,9 @@ fn p8_large_messages_share_little_memory() {
         .collect();
     let history: Vec<_> = senders.into_iter().map(|sender| sender.join().unwrap()).collect();
     for sent in &history {
-        assert!(
-            matches!(sent.outcome, Outcome::Ok | Outcome::Fail(452)),
+        std::assert_matches!(
+            sent.outcome,
+            Outcome::Ok | Outcome::Fail(452),
             "{}: {:?}",
             sent.name,
             sent.outcome

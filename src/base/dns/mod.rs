@@ -654,15 +654,15 @@ mod tests {
     async fn servfail_for_the_keys_does_not_turn_validation_off() {
         let servers = vec![counting(Arc::default()).await.to_string()];
         let dns = Dns::new(&Settings { servers, ..Settings::default() }).unwrap();
-        assert!(matches!(
+        std::assert_matches!(
             dns.lookup_checked("fails.example", RecordType::A).await,
             Err(LookupFailure::Failed(_))
-        ));
+        );
         assert_eq!(dns.cached_probe_result(), None);
-        assert!(matches!(
+        std::assert_matches!(
             dns.lookup_checked("mx.example", RecordType::A).await,
             Err(LookupFailure::Failed(_))
-        ));
+        );
         assert_eq!(dns.lookup_checked("host.invalid", RecordType::A).await, Err(LookupFailure::NoName));
     }
 
@@ -685,10 +685,10 @@ mod tests {
             }
         });
         let dns = Dns::new(&Settings { servers, ..Settings::default() }).unwrap();
-        assert!(matches!(
+        std::assert_matches!(
             dns.lookup_checked("mx.example", RecordType::A).await,
             Err(LookupFailure::Failed(_))
-        ));
+        );
         assert_eq!(dns.cached_probe_result(), None);
     }
 

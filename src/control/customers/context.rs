@@ -208,7 +208,7 @@ impl Service {
 /// Refuses while the cluster's feature level is below `level`, because an older node would misread the change.
 pub(super) fn require_level(view: &View<'_>, level: u8) -> ServiceResult<()> {
     let refusal = || ServiceError::Unavailable("The service is being upgraded. Try again later.".into());
-    (view.queue().level() >= level).then_some(()).ok_or_else(refusal)
+    (view.queue().level() >= level).ok_or_else(refusal)
 }
 
 impl From<OperationError> for ServiceError {

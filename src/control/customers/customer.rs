@@ -167,7 +167,7 @@ impl Caller {
     fn require_may_restrict(&self) -> ServiceResult<()> {
         let refusal =
             "Only a superuser who is marked as a US person decides whether a customer is restricted.";
-        self.may_restrict().then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal.into()))
+        self.may_restrict().ok_or_else(|| ServiceError::Forbidden(refusal.into()))
     }
 
     /// Creates a customer, claims its domain and mails the invitation: all of it or nothing.

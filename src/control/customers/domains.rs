@@ -171,7 +171,7 @@ impl Caller {
         let config = self.service.operations.delivery.config();
         let zone = self.service.zone(config.resolver.dns_and_tls().0, &claim.name).await;
         let finding = Box::pin(find_proof(&zone, claim)).await;
-        (finding.state == StepState::Found).then_some(()).ok_or(ServiceError::Refused(finding.detail))
+        (finding.state == StepState::Found).ok_or(ServiceError::Refused(finding.detail))
     }
 
     /// Proves a claim by its TXT record. A refusal says what was found instead.

@@ -439,7 +439,7 @@ impl Caller {
     pub fn require_may_mark(&self) -> ServiceResult<()> {
         let refusal =
             "Only our staff set the mark of a US person, or reset an account that has it. Ask support.";
-        self.principal.is_staff().then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal.into()))
+        self.principal.is_staff().ok_or_else(|| ServiceError::Forbidden(refusal.into()))
     }
 
     /// Sets the only customers of a technician, and whether a reseller's person gets notices. Saves the person.

@@ -132,7 +132,7 @@ impl Caller {
 
     pub(super) fn require_may_assign(&self) -> ServiceResult<()> {
         let refusal = "Only a superuser who is a US person may assign a domain.";
-        self.may_assign_domains().then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal.into()))
+        self.may_assign_domains().ok_or_else(|| ServiceError::Forbidden(refusal.into()))
     }
 
     /// Warns of a customer's removal.

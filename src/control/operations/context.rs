@@ -148,7 +148,7 @@ pub(super) async fn confirm(
 ) -> Result<(), OperationError> {
     let is_applied =
         tokio::time::timeout(CONFIRM_TIMEOUT, cluster.wait_until_applied(index.0 + 1)).await.is_ok();
-    (is_applied && settings.confirm(CONFIRM_TIMEOUT).await).then_some(()).ok_or_else(|| {
+    (is_applied && settings.confirm(CONFIRM_TIMEOUT).await).ok_or_else(|| {
         let why = "no second datacenter has confirmed the change, so it is lost if another becomes the primary: \
                    see `holdfast fleet status`, and look again";
         OperationError::OutcomeUnknown(why.into())

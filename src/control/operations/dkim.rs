@@ -122,7 +122,7 @@ async fn look_up(zone: &Zone<'_>, domain: &str, key: &DkimKey) -> KeyReport {
 pub(super) fn revoke(keys: &mut DkimKeys, selector: &str) -> Result<(), OperationError> {
     let missing =
         || OperationError::NotFound("no key has that selector; `holdfast dkim show` lists them".into());
-    keys.revoke(selector, clock::wall().into()).then_some(()).ok_or_else(missing)
+    keys.revoke(selector, clock::wall().into()).ok_or_else(missing)
 }
 
 /// An edit of a domain's keys. It may run several times.

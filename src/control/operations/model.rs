@@ -88,7 +88,7 @@ impl Operations {
     /// That refusal.
     pub fn require_models(&self) -> Result<(), OperationError> {
         let is_known = lock(&self.queue).level() >= feature_level::PROTECTION;
-        is_known.then_some(()).ok_or(OperationError::LevelTooLow("learned models"))
+        is_known.ok_or(OperationError::LevelTooLow("learned models"))
     }
 
     async fn take_model_step(&self, step: ModelStep, body: Bytes) -> Result<(), OperationError> {

@@ -144,7 +144,7 @@ impl Operations {
             );
         }
         let has_room = lock(&self.tunnels.held).len() < CONNECTIONS_MAX;
-        has_room.then_some(()).ok_or_else(|| FULL.into())
+        has_room.ok_or_else(|| FULL.into())
     }
 
     /// Returns the bytes that were read.

@@ -181,7 +181,7 @@ fn assert_fills_in_steps(w: &mut World, bound: usize) {
     }
     let same_size = records_entry(0, writing(&[write("large/1", Some(VALUE_BYTES_MAX), None)])).0;
     assert!(w.queue.admit(&same_size.encode()).is_ok());
-    assert!(matches!(w.apply_unchecked(&same_size, 0), Recorded(_)));
+    std::assert_matches!(w.apply_unchecked(&same_size, 0), Recorded(_));
 }
 
 #[test]

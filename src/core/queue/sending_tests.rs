@@ -95,7 +95,7 @@ fn a_loan_moves_only_what_has_room_counts_once_and_ends_with_its_time() {
 fn the_end_of_a_share_suspends_nobody_but_the_end_of_the_limit_does() {
     let world = &mut world_in_fleet();
     let ann = &account(1, 1);
-    assert!(matches!(send(world, 1, ann, 10), CommandResult::Shared(_)));
+    std::assert_matches!(send(world, 1, ann, 10), CommandResult::Shared(_));
     assert!(send(world, 2, ann, 1) == OverLimit && !world.queue.sending().is_suspended(ann));
     take(world, ann, &[LoanStep::Reached(loan(0, 20))]);
     assert!(world.queue.sending().is_suspended(ann));

@@ -191,7 +191,7 @@ impl Queue {
         let recipients = envelope.recipients.len() as u32;
         let may_borrow = self.may_borrow();
         let fits = self.row_tables.sending.count_accepted(self.tables.now, outgoing, recipients, may_borrow);
-        fits.then_some(()).ok_or(CommandResult::OverLimit)
+        fits.ok_or(CommandResult::OverLimit)
     }
 
     fn piece(

@@ -134,12 +134,12 @@ mod tests {
     fn what_is_malformed_is_refused() {
         let plain = |text: &str| Exchange::Plain.answer(BASE64.encode(text.as_bytes()).as_bytes());
         for bad in ["", "ann", "\0ann", "\0ann\0", "\0\0x", "bob\0ann\0x", "\0ann\0x\0y"] {
-            assert!(matches!(plain(bad), AuthStep::Bad(_)), "{bad:?}");
+            std::assert_matches!(plain(bad), AuthStep::Bad(_), "{bad:?}");
         }
-        assert!(matches!(plain("ann\0ann\0x"), AuthStep::Done(_)));
-        assert!(matches!(plain(&format!("\0ann\0{}", "x".repeat(256))), AuthStep::Bad(_)));
+        std::assert_matches!(plain("ann\0ann\0x"), AuthStep::Done(_));
+        std::assert_matches!(plain(&format!("\0ann\0{}", "x".repeat(256))), AuthStep::Bad(_));
         for bad in [&b"*"[..], b"=", b"%%", b"YW5u\0", b"YW5uYQ"] {
-            assert!(matches!(Exchange::Name.answer(bad), AuthStep::Bad(_)), "{bad:?}");
+            std::assert_matches!(Exchange::Name.answer(bad), AuthStep::Bad(_), "{bad:?}");
         }
     }
 }

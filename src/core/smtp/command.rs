@@ -287,7 +287,7 @@ mod tests {
         assert_eq!(size("0"), Ok(0));
         assert_eq!(size("99999999999999999999"), Ok(u64::MAX), "beyond 64 bits is too big, not malformed");
         for bad in ["", "-1", "1x", "100000000000000000000"] {
-            assert!(matches!(size(bad), Err(BadCommand::Syntax(_))), "{bad}");
+            std::assert_matches!(size(bad), Err(BadCommand::Syntax(_)), "{bad}");
         }
     }
 
@@ -315,11 +315,14 @@ mod tests {
     #[test]
     fn lines_that_are_no_commands() {
         assert_eq!(parse(b"GET / HTTP/1.1"), Err(BadCommand::Unknown));
-        assert!(matches!(parse(b"MAIL FROM:<a@b\n>"), Err(BadCommand::Syntax(_))));
-        assert!(matches!(parse(b"EHLO a\0b"), Err(BadCommand::Syntax(_))));
-        assert!(matches!(parse(b"MAIL FROM:<a@b> XYZ=1"), Err(BadCommand::UnknownParameter(_))));
-        assert!(matches!(parse(b"DATA now"), Err(BadCommand::Syntax(_))));
-        assert!(matches!(parse(b"rcpt to: <postmaster>"), Ok(SmtpCommand::Rcpt(ForwardPath::Postmaster, _))));
+        std::assert_matches!(parse(b"MAIL FROM:<a@b\n>"), Err(BadCommand::Syntax(_)));
+        std::assert_matches!(parse(b"EHLO a\0b"), Err(BadCommand::Syntax(_)));
+        std::assert_matches!(parse(b"MAIL FROM:<a@b> XYZ=1"), Err(BadCommand::UnknownParameter(_)));
+        std::assert_matches!(parse(b"DATA now"), Err(BadCommand::Syntax(_)));
+        std::assert_matches!(
+            parse(b"rcpt to: <postmaster>"),
+            Ok(SmtpCommand::Rcpt(ForwardPath::Postmaster, _))
+        );
     }
 
     #[test]
@@ -342,7 +345,7 @@ mod tests {
             "SIZE=1 SIZE=1",
             "RET=FULL ret=FULL",
         ] {
-            assert!(matches!(mail(bad), Err(BadCommand::Syntax(_))), "{bad}");
+            std::assert_matches!(mail(bad), Err(BadCommand::Syntax(_)), "{bad}");
         }
         let rcpt = |text: &str| match parse(format!("RCPT TO:<a@b> {text}").as_bytes()) {
             Ok(SmtpCommand::Rcpt(_, with)) => Ok(with),
@@ -354,9 +357,9 @@ mod tests {
         for bad in
             ["NOTIFY", "NOTIFY=", "NOTIFY=NEVER,DELAY", "ORCPT=a@b", "ORCPT=", "NOTIFY=NEVER NOTIFY=NEVER"]
         {
-            assert!(matches!(rcpt(bad), Err(BadCommand::Syntax(_))), "{bad}");
+            std::assert_matches!(rcpt(bad), Err(BadCommand::Syntax(_)), "{bad}");
         }
-        assert!(matches!(rcpt("SIZE=1"), Err(BadCommand::UnknownParameter(_))));
+        std::assert_matches!(rcpt("SIZE=1"), Err(BadCommand::UnknownParameter(_)));
     }
 
     /// RFC 6531 §3.4: without SMTPUTF8 addresses are ASCII.

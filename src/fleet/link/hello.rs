@@ -117,7 +117,7 @@ mod tests {
         let earlier = Frame { kind: Kind::Refusal, call: 0, payload: json(&earlier) };
         let reworded = Refusal { reason: "other words".into(), ..Refusal::in_no_fleet() };
         for frame in [earlier, reworded.frame()] {
-            assert!(matches!(Refusal::of(&frame).received(), LinkError::NoFleet(_)));
+            std::assert_matches!(Refusal::of(&frame).received(), LinkError::NoFleet(_));
         }
         assert_eq!(Refusal::of(&Refusal::new("no").frame()).received(), LinkError::Refused("no".into()));
     }

@@ -149,7 +149,7 @@ async fn each_refusal_has_its_reason_on_both_sides() {
         let (la, lv) = fleet().await;
         spoil(&la, &lv);
         let error = lv.call(Service::Copy, &[0]).await.unwrap_err();
-        assert!(matches!(&error, LinkError::Refused(why) if why.contains(words)), "{words}: {error:?}");
+        std::assert_matches!(&error, LinkError::Refused(why) if why.contains(words), "{words}: {error:?}");
         la.has_refused(words).await;
     }
 }

@@ -141,9 +141,7 @@ impl SharedSettings {
         let followed = match progress {
             Ok(Progress::Apart(theirs)) if head.is_none() || theirs > head => {
                 let unmerged = "it has yet to merge the changes of this cluster";
-                self.take_copy(term, source)
-                    .await
-                    .and_then(|is_taken| is_taken.then_some(()).ok_or(unmerged.into()))
+                self.take_copy(term, source).await.and_then(|is_taken| is_taken.ok_or(unmerged.into()))
             }
             Ok(Progress::Apart(_)) => Err("it lacks changes that this cluster has".into()),
             progress => progress.map(drop),

@@ -40,10 +40,7 @@ fn p8_no_fault_lets_a_credential_pass_its_limit() {
                 }
             }
         }
-        left.values()
-            .any(|left| *left == LIMIT)
-            .then_some(())
-            .ok_or(format!("no limit was reached: {left:?}"))
+        left.values().any(|left| *left == LIMIT).ok_or(format!("no limit was reached: {left:?}"))
     };
     println!("{}", play(single_seed(), script).unwrap());
 }

@@ -52,9 +52,7 @@ fn p1_quarantine_outlasts_faults_and_is_erased_after_15_days() {
         }
         skip_hours(world, 2)?;
         let ledger = lock(&world.running()[&1].queue).ledger().ok_or("no ledger")?;
-        (quarantined(world) == [0; 3] && ledger.discarded > 0)
-            .then_some(())
-            .ok_or(format!("{ledger:?} after 15 days"))
+        (quarantined(world) == [0; 3] && ledger.discarded > 0).ok_or(format!("{ledger:?} after 15 days"))
     };
     println!("{}", play(single_seed(), script).unwrap());
 }

@@ -107,6 +107,6 @@ impl Feed {
                 self.domain
             )
         };
-        (self.always.len() <= ALWAYS_MAX).then_some(()).ok_or_else(|| ServiceError::invalid(field, fault()))
+        (self.always.len() <= ALWAYS_MAX).ok_or_else(|| ServiceError::invalid(field, fault()))
     }
 }

@@ -112,7 +112,7 @@ impl Reading {
                 .or_default()
                 .extend(Addressee::new(names.into_iter(), is_group));
         }
-        (counts.addresses <= CUSTOMER_MAILBOXES_MAX).then_some(()).ok_or_else(|| {
+        (counts.addresses <= CUSTOMER_MAILBOXES_MAX).ok_or_else(|| {
             format!(
                 "The directory has more than {} addresses. Ask support.",
                 thousands(CUSTOMER_MAILBOXES_MAX as u64)

@@ -75,7 +75,7 @@ pub(super) fn check_quota(
     let fits = more == 0 || packed_senders::scan(view, &prefix).count() + more <= max;
     let refusal =
         || format!("An organization can have {} {items}. Remove some first.", thousands(max as u64));
-    fits.then_some(()).ok_or_else(|| ServiceError::Refused(refusal()))
+    fits.ok_or_else(|| ServiceError::Refused(refusal()))
 }
 
 /// Checks the same for records that a person adds. In a crowded partition the quota is lower.

@@ -50,7 +50,7 @@ pub(super) fn is_type_name(cell: &str) -> bool {
 
 /// Returns the content of a list in brackets.
 fn within_brackets(cell: &str) -> Option<&str> {
-    BRACKETS.iter().find_map(|(open, close)| trim(cell).strip_prefix(open)?.strip_suffix(*close)).map(trim)
+    BRACKETS.iter().find_map(|(open, close)| trim(cell).strip_circumfix(open, *close)).map(trim)
 }
 
 /// Returns a test, for each character in turn, of whether it is a separator behind a domain.

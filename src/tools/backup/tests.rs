@@ -47,15 +47,17 @@ fn kept_backups_are_read() {
 fn every_cut_and_every_changed_byte_is_refused() {
     for (file, keys) in [(PLAIN, &[][..]), (ENCRYPTED, &[KEY])] {
         for at in 0..file.len() {
-            assert!(matches!(read(&file[..at], keys), Err(BadBackup::Cut(end)) if end == at as u64), "{at}");
+            std::assert_matches!(read(&file[..at], keys), Err(BadBackup::Cut(end)) if end == at as u64, "{at}");
             let mut damaged = file.to_vec();
             damaged[at] ^= 1 << (at % 8);
             match read(&damaged, keys) {
                 Err(BadBackup::Foreign) => assert!(at < MAGIC.len()),
-                other => assert!(matches!(other, Err(BadBackup::Damaged(from)) if from <= at as u64), "{at}"),
+                other => {
+                    std::assert_matches!(other, Err(BadBackup::Damaged(from)) if from <= at as u64, "{at}")
+                }
             }
         }
-        assert!(matches!(read(&[file, b"\n"].concat(), keys), Err(BadBackup::Damaged(_))));
+        std::assert_matches!(read(&[file, b"\n"].concat(), keys), Err(BadBackup::Damaged(_)));
     }
 }
 
@@ -69,10 +71,10 @@ fn an_encrypted_backup_cannot_be_altered_without_its_key() {
         &[header, part, b""],
         &[renamed.as_bytes(), part, end],
     ] {
-        assert!(matches!(read(&framed(forged), &[KEY]), Err(BadBackup::Altered(_))));
+        std::assert_matches!(read(&framed(forged), &[KEY]), Err(BadBackup::Altered(_)));
     }
-    assert!(matches!(read(ENCRYPTED, &[[0x22; 32]]), Err(BadBackup::KeyMissing(_))));
-    assert!(matches!(read(PLAIN, &[KEY]), Err(BadBackup::NotEncrypted)));
+    std::assert_matches!(read(ENCRYPTED, &[[0x22; 32]]), Err(BadBackup::KeyMissing(_)));
+    std::assert_matches!(read(PLAIN, &[KEY]), Err(BadBackup::NotEncrypted));
 }
 
 #[test]
@@ -92,7 +94,7 @@ fn whatever_a_newer_version_may_add_is_refused_as_newer() {
         (&[header(), &record, b""], "records of the panel"),
     ] {
         let refusal = read(&framed(frames), &[]);
-        assert!(matches!(&refusal, Err(BadBackup::Newer(why)) if why.contains(reason)), "{refusal:?}");
+        std::assert_matches!(&refusal, Err(BadBackup::Newer(why)) if why.contains(reason), "{refusal:?}");
     }
 }
 

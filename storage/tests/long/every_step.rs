@@ -263,7 +263,7 @@ fn each_operation_of_the_disk_may_fail_once(at_rest: AtRest) {
         let lived = life(&disk, at_rest, &mut told);
         let what = format!("operation {n} of {count} failed");
         if let Err(e) = &lived {
-            assert!(matches!(e, OpenError::Io { .. }), "{what}: {e}");
+            std::assert_matches!(e, OpenError::Io { .. }, "{what}: {e}");
         }
         disk.heal();
         // The system goes on: what it shows of that operation may never have been written.

@@ -166,7 +166,7 @@ fn p9_without_its_key_a_directory_is_refused_untouched() {
     for keys in [ring(&[]), ring(&[2])] {
         let refused = try_open(dir.path(), &keys).map(|_| ()).unwrap_err();
         let id = ring(&[1]).active_key().unwrap();
-        assert!(matches!(&refused, OpenError::NoKey { key, .. } if *key == id), "{refused}");
+        std::assert_matches!(&refused, OpenError::NoKey { key, .. } if *key == id, "{refused}");
         assert!(refused.to_string().contains(&format!("the at-rest key {id}")), "{refused}");
         assert!(bytes().collect::<BTreeMap<_, _>>() == before, "not an octet changed");
     }
@@ -191,8 +191,8 @@ fn p9_without_its_key_nothing_is_salvaged() {
         Log::salvage(disk, common::identity(), options, reset).map(|(log, _)| log)
     };
     for keys in [ring(&[]), ring(&[2])] {
-        assert!(matches!(try_open(dir.path(), &keys).map(|_| ()), Err(OpenError::Lost(_))));
-        assert!(matches!(salvage(&keys).map(|_| ()), Err(OpenError::NoKey { .. })));
+        std::assert_matches!(try_open(dir.path(), &keys).map(|_| ()), Err(OpenError::Lost(_)));
+        std::assert_matches!(salvage(&keys).map(|_| ()), Err(OpenError::NoKey { .. }));
         assert!(contents().collect::<BTreeMap<_, _>>() == before, "not an octet changed");
     }
     let log = salvage(&ring(&[2, 1])).unwrap();

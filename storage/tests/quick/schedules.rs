@@ -236,7 +236,7 @@ fn p9_rot_below_the_mark_is_refused_loudly() {
                 assert!(in_body, "offset {offset} bit {bit}: rot was taken for data");
                 let lost = log.lost();
                 assert_eq!(lost.len(), 1);
-                assert!(matches!(log.body(lost[0].index), Err(ReadError::Damaged { .. })));
+                std::assert_matches!(log.body(lost[0].index), Err(ReadError::Damaged { .. }));
                 assert!(log.entries(0..9, usize::MAX).is_err(), "nobody gets it as an entry without a body");
                 assert!(!log.has_body(lost[0].index));
             }

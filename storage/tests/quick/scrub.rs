@@ -73,8 +73,8 @@ fn p9_rot_in_a_body_is_found_while_the_node_runs() {
     let crc = crc32fast::hash(&body(17, BODY));
     assert_eq!((lost.index, lost.bytes as usize, lost.crc), (LogIndex(17), BODY, Some(crc)));
     // Nobody may take it for erased.
-    assert!(matches!(log.body(LogIndex(17)), Err(ReadError::Damaged { .. })));
-    assert!(matches!(log.digest(LogIndex(17)), Err(ReadError::Damaged { .. })));
+    std::assert_matches!(log.body(LogIndex(17)), Err(ReadError::Damaged { .. }));
+    std::assert_matches!(log.digest(LogIndex(17)), Err(ReadError::Damaged { .. }));
     wait(&log, |done| log.mend_body(LogIndex(17), body(17, BODY), done));
     assert_eq!(log.body(LogIndex(17)).unwrap(), body(17, BODY));
     pass(&log);
@@ -119,8 +119,8 @@ fn p9_a_body_that_is_being_mended_is_not_taken_for_erased() {
     until("the scrub has found it", || !log.lost().is_empty());
     disk.power_off_in(0);
     assert!(outcome(|done| log.mend_body(LogIndex(17), body(17, BODY), done)).is_err());
-    assert!(matches!(log.body(LogIndex(17)), Err(ReadError::Damaged { .. })));
-    assert!(matches!(log.digest(LogIndex(17)), Err(ReadError::Damaged { .. })));
+    std::assert_matches!(log.body(LogIndex(17)), Err(ReadError::Damaged { .. }));
+    std::assert_matches!(log.digest(LogIndex(17)), Err(ReadError::Damaged { .. }));
     assert!(log.entries(15..20, usize::MAX).is_err());
     let intact = log.intact_entries(15..20, usize::MAX).unwrap();
     assert_eq!(intact.iter().map(|entry| entry.at.index.0).collect::<Vec<_>>(), [15, 16]);
@@ -150,7 +150,7 @@ fn p9_a_segment_with_a_damaged_header_is_emptied() {
             until("the body is known to be lost", || !log.lost().is_empty());
             let lost = log.lost()[0];
             assert_eq!((lost.index, lost.bytes as usize, lost.crc), (LogIndex(9), BODY, None));
-            assert!(matches!(log.body(LogIndex(9)), Err(ReadError::Damaged { .. })));
+            std::assert_matches!(log.body(LogIndex(9)), Err(ReadError::Damaged { .. }));
             wait(&log, |done| log.mend_body(LogIndex(9), body(9, BODY), done));
         }
         // The file is zeroed for reuse or removed, at any moment.

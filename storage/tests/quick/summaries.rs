@@ -309,7 +309,7 @@ fn p9_the_scrub_finds_damage_that_a_summary_hides() {
     let mut queue = Queue::summarized(options);
     queue.flip(5, -30);
     until("its segment has no summary", || !summaries(&queue.disk).contains("summary-000001"));
-    assert!(matches!(queue.restart(0), Err(OpenError::Lost(_))));
+    std::assert_matches!(queue.restart(0), Err(OpenError::Lost(_)));
 }
 
 #[test]
@@ -328,5 +328,5 @@ fn p3_summaries_hold_no_mail_and_follow_a_change_of_the_key() {
     assert!(queue.restart(0).unwrap() >= 3);
     queue.assert_whole();
     queue.options.keys = ring(&[2]);
-    assert!(matches!(queue.restart(0), Err(OpenError::NoKey { .. })));
+    std::assert_matches!(queue.restart(0), Err(OpenError::NoKey { .. }));
 }

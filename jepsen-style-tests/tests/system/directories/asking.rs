@@ -199,10 +199,10 @@ fn real_postfix_gets_two_connections_from_ten_thousand_guesses() {
             let mut client = Client::connect(1, &smtp).unwrap();
             client.insist("MAIL FROM:<sender@far.example>\r\n").unwrap();
             for n in 0..10 {
-                assert!(matches!(
+                std::assert_matches!(
                     client.say(&format!("RCPT TO:<g{thread}.{batch}.{n}@acme.example>\r\n")).unwrap(),
                     451 | 550
-                ));
+                );
             }
         }
     };

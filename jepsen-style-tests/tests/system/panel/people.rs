@@ -97,7 +97,7 @@ fn the_last_administrator_stays(panel: &Panel) {
         });
         removals.map(|removal| removal.join().unwrap())
     });
-    assert!(matches!(statuses, [204, 409] | [409, 204]), "{statuses:?}");
+    std::assert_matches!(statuses, [204, 409] | [409, 204], "{statuses:?}");
     let last = usize::from(statuses[0] == 204);
     let own = panel.key(&pair[last], &[]);
     let reset = format!("{}/reset", paths[last]);

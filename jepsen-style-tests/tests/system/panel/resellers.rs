@@ -259,7 +259,7 @@ fn p5_no_other_account_takes_the_place_of_the_first_administrator() {
             api.delete(&account),
             api.post(&format!("{account}/reset"), json!({})),
         ] {
-            assert!(matches!(answer.status, 403 | 409), "{answer}");
+            std::assert_matches!(answer.status, 403 | 409, "{answer}");
         }
     }
     let straws = format!("{}/confirmation", panel.person_path(&straw));

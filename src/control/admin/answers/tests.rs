@@ -262,7 +262,7 @@ fn a_route_check_keeps_its_json() {
     pin_written(&call, CheckedDomain::new("A.example", check), with("good"));
     pin(&call, &[with("waits"), with("returned")]);
     let unknown = read(&call, &with("quarantined"));
-    assert!(matches!(unknown, CheckItem::Domain(CheckedDomain { verdict: Verdict::Waits, .. })));
+    std::assert_matches!(unknown, CheckItem::Domain(CheckedDomain { verdict: Verdict::Waits, .. }));
 }
 
 #[test]
@@ -314,7 +314,7 @@ fn the_audit_log_invitations_and_drills_keep_their_json() {
     });
     pin(&calls::audit_chain(), &[record.clone(), end]);
     record["stage"] = "later".into();
-    assert!(matches!(read(&calls::audit_archive(0), &record), AuditItem::Entry(_)));
+    std::assert_matches!(read(&calls::audit_archive(0), &record), AuditItem::Entry(_));
     pin(&Call::from(ListRevoked {}), &[json!({ "name": "bob", "time": time, "by": "ann" })]);
     let revoked =
         json!({ "name": "bob", "time": time, "by": "ann", "has_acted": false, "pending_nodes": [3] });

@@ -56,7 +56,7 @@ impl Job {
     pub(super) fn require_current(&self, view: &View<'_>) -> ServiceResult<()> {
         let is_same = view.get(&self.directory.key())?.as_ref() == Some(&self.directory)
             && Runs::load(view, &self.directory)? == self.runs;
-        is_same.then_some(()).ok_or(ServiceError::Changed)
+        is_same.ok_or(ServiceError::Changed)
     }
 
     /// Returns the directory as the activity names it.

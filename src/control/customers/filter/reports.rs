@@ -171,7 +171,6 @@ impl Caller {
         });
         let is_kept = self.service.keep_report(&owner.await?, label, message.into()).await;
         is_kept
-            .then_some(())
             .ok_or_else(|| ServiceError::Refused("We cannot keep further reports now. Tell support.".into()))
     }
 }

@@ -122,7 +122,7 @@ fn parse_id(typed: &str) -> ServiceResult<(MessageId, Option<u16>)> {
 impl Caller {
     /// Does some of `work`. Needs a marked superuser, as which an operator acts.
     pub async fn work_on_quarantine(&self, selection: &Selection, work: Work) -> ServiceResult<Progress> {
-        self.may_assign_domains().then_some(()).ok_or(ServiceError::NotFound)?;
+        self.may_assign_domains().ok_or(ServiceError::NotFound)?;
         let operations = &self.service.operations;
         let deadline = clock::after(REQUEST_TIME);
         let ids = selection.ids.iter().map(|id| parse_id(id)).collect::<ServiceResult<BTreeSet<_>>>()?;

@@ -150,7 +150,7 @@ impl Caller {
 
     fn require_may_choose(&self) -> ServiceResult<()> {
         let refusal = "Only an administrator whose account the customer has confirmed can choose a reseller, in the panel.";
-        self.may_choose_reseller().then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal.into()))
+        self.may_choose_reseller().ok_or_else(|| ServiceError::Forbidden(refusal.into()))
     }
 
     /// Returns the terms with which a customer begins at the reseller `typed`.

@@ -296,7 +296,7 @@ impl Caller {
 
     /// Lists the networks that await approval, with their customers' names. Needs the mark.
     pub fn unapproved_networks(&self) -> ServiceResult<Vec<(String, SendingCredential)>> {
-        self.may_assign_domains().then_some(()).ok_or(ServiceError::NotFound)?;
+        self.may_assign_domains().ok_or(ServiceError::NotFound)?;
         let all: Vec<_> = self
             .read(|view| Bucket::Unapproved.read(view, None).take(LIMIT_MAX).collect::<ServiceResult<_>>())?;
         all.into_iter().map(|it| Ok((self.visible_customer(it.customer.as_str())?.name, it))).collect()

@@ -76,7 +76,7 @@ impl Caller {
     pub async fn revoke_dkim_key(&self, customer: &str, domain: &str, selector: &str) -> ServiceResult<()> {
         self.change(|tx| {
             let (access, mut keys) = self.own_keys(tx, customer, domain)?;
-            keys.revoke(selector, tx.now()).then_some(()).ok_or(ServiceError::NotFound)?;
+            keys.revoke(selector, tx.now()).ok_or(ServiceError::NotFound)?;
             tx.put(&DkimKeys::of_customer(&access.customer.id, &access.domain.name), &keys)?;
             Ok(((), access.event(format!("Revoked the DKIM key {selector}"))))
         })

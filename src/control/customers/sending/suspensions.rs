@@ -159,7 +159,7 @@ impl Caller {
 
     /// Lists the suspensions in force of all customers, with each customer's name. Needs the mark.
     pub fn all_suspensions(&self) -> ServiceResult<Vec<(String, Suspension)>> {
-        self.may_assign_domains().then_some(()).ok_or(ServiceError::NotFound)?;
+        self.may_assign_domains().ok_or(ServiceError::NotFound)?;
         let mut all = Vec::new();
         let mut request = PageRequest::default();
         loop {

@@ -201,7 +201,7 @@ fn a_replica_changes_only_what_stays_in_its_cluster() {
     }
     assert_eq!(lv.change_list("a.example", ListChange::Add(vec![])), CommandResult::NotPrimary);
     assert_eq!(lv.apply(route("x.drill.invalid", to(25))), CommandResult::Done);
-    assert!(matches!(lv.apply(record(2, "drill/1")), CommandResult::Recorded(_)));
+    std::assert_matches!(lv.apply(record(2, "drill/1")), CommandResult::Recorded(_));
     lv.catch_up(&la, &|_| ());
     let queue = &lv.world.queue;
     assert_eq!(Vec::from_iter(queue.routes().keys()), ["x.drill.invalid"]);

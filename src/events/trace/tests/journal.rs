@@ -227,7 +227,7 @@ fn a_long_story_keeps_its_ends_and_counts_what_it_leaves_out() {
     log(&journal, 0, "removed");
     let account = journal.accounts(&(0..1000).map(MessageId).collect()).0.remove(0);
     assert!(account.omitted > 0 && account.omitted as usize + account.events.len() == 502);
-    assert!(matches!(account.events[0].step, Step::Received { .. }));
+    std::assert_matches!(account.events[0].step, Step::Received { .. });
     assert_eq!(account.events.last().unwrap().step, Step::Settled);
 }
 

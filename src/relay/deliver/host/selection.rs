@@ -304,7 +304,7 @@ mod tests {
         attempts.fails(&v6, unreachable());
         assert!(!attempts.has_missed_better(&host(10, TlsRequirement::Clear)));
         assert!(attempts.has_missed_better(&host(20, TlsRequirement::Clear)));
-        assert!(matches!(attempts.verdict(&target, &Queue::default()), ResolveError::Temporary(_)));
+        std::assert_matches!(attempts.verdict(&target, &Queue::default()), ResolveError::Temporary(_));
     }
 
     /// A missing extension is final unless a preferred host may be usable later.

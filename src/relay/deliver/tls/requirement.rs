@@ -405,7 +405,7 @@ mod tests {
             TlsRequest::None,
             HostTlsFacts { pins: &[[1; 32]], ..of_route },
         );
-        assert!(matches!(pinned, Ok(TlsRequirement::Always(CertificateCheck::Anchors(_)))));
+        std::assert_matches!(pinned, Ok(TlsRequirement::Always(CertificateCheck::Anchors(_))));
         assert_eq!(trust_word(&pinned.unwrap(), true), "Verified");
     }
 

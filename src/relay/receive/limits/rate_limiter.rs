@@ -143,7 +143,7 @@ mod tests {
         assert!(slow.iter().all(|throttle| matches!(throttle, Throttle::Slow(_))));
         assert_eq!(slow.last(), Some(&Throttle::Slow(PAUSE_MAX)));
         assert!((0..1000).all(|_| charge(s(0)) == Throttle::Reject));
-        assert!(matches!(charge(s(3)), Throttle::Slow(_)), "a thousand more cost no more time");
+        std::assert_matches!(charge(s(3)), Throttle::Slow(_), "a thousand more cost no more time");
         assert_eq!(charge(s(130)), Throttle::Free);
         // A site's addresses are without end: its network counts.
         let addresses = (0..60).map(|n| std::net::IpAddr::from([0x2001, 0xdb8, 1, 2, 0, 0, 0, n]));

@@ -80,13 +80,13 @@ impl ClientPolicy<'_> {
             };
         }
         self.check_untrusted(null, original, (false, None))?;
-        self.context.rates.takes_return(original).then_some(()).ok_or(RejectReason::Greylisted)
+        self.context.rates.takes_return(original).ok_or(RejectReason::Greylisted)
     }
 
     /// Keeps the last part of the queue for clients that may relay.
     fn check_room(&self) -> Result<(), RejectReason> {
         let has_room = self.context.intake.queue().totals().messages < self.context.untrusted_messages_max;
-        has_room.then_some(()).ok_or(RejectReason::Full)
+        has_room.ok_or(RejectReason::Full)
     }
 
     /// Checks a routed recipient of a client that may not relay.

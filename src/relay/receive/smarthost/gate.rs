@@ -91,9 +91,8 @@ impl Smarthost {
         let is_right = |rights: &Rights<'_>| {
             rights.credential.secret_hash.as_ref().is_some_and(|it| secret::equal(it, &hash))
         };
-        match self.decide(applicant, Claim::default(), |rights| {
-            is_right(rights).then_some(()).ok_or(Denial::WrongPassword)
-        }) {
+        match self.decide(applicant, Claim::default(), |rights| is_right(rights).ok_or(Denial::WrongPassword))
+        {
             Err(Denial::Unsure) => None,
             verified => Some(verified.is_ok()),
         }

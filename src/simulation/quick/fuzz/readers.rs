@@ -287,7 +287,7 @@ pub(super) fn parameters(input: &[u8]) -> u64 {
         assert!(is_printable(&written));
         assert!(with.dsn.envelope_id().is_none_or(|id| is_printable(&id)));
         let again = parse(format!("MAIL FROM:<>{written}").as_bytes());
-        assert!(matches!(again, Ok(SmtpCommand::Mail(_, again)) if again.dsn == with.dsn), "{written:?}");
+        std::assert_matches!(again, Ok(SmtpCommand::Mail(_, again)) if again.dsn == with.dsn, "{written:?}");
         (with.utf8, with.require_tls, with.size.is_some(), with.dsn.ret.is_some(), size(written.len()))
             .hash(&mut came);
     }
@@ -296,7 +296,7 @@ pub(super) fn parameters(input: &[u8]) -> u64 {
         assert!(is_printable(&written));
         assert!(dsn.original_recipient().is_none_or(|original| is_printable(&original)));
         let again = parse(format!("RCPT TO:<a@b.example>{written}").as_bytes());
-        assert!(matches!(again, Ok(SmtpCommand::Rcpt(_, again)) if again == *dsn), "{written:?}");
+        std::assert_matches!(again, Ok(SmtpCommand::Rcpt(_, again)) if again == *dsn, "{written:?}");
         (dsn.notify.map(|notify| notify.to_string()), size(written.len())).hash(&mut came);
     }
     (mail.is_ok(), rcpt.is_ok(), mail.err().map(|e| format!("{e:?}").len())).hash(&mut came);
