@@ -72,7 +72,7 @@
         tasks_from: derive
       vars:
         holdfast_asks_for_dkim: true
-      when: not holdfast_restore | bool and not ansible_check_mode
+      when: not holdfast_restore | bool
 
     - name: Note that the node is done
       ansible.builtin.set_fact:

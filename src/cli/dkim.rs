@@ -185,7 +185,9 @@ fn advice(KeyReport { state, since, until, name, published, differs, .. }: &KeyR
             "pending. DNS has another text under its name. Check the key and the selector, or replace the record by this one.".into()
         }
         (KeyState::Pending, ..) => "pending. Publish this record, as the only one of its name.".into(),
-        (KeyState::Active, Some(false), _) => "active, but DNS lacks its record. Publish it again.".into(),
+        (KeyState::Active, Some(false), _) => {
+            "active, but DNS lacks its record. Publish it again, unless you had revoked the key: a restore undoes that, so revoke it again.".into()
+        }
         (KeyState::Active, ..) => format!("active since {since}."),
         (KeyState::Retired, _, until) => {
             format!("retired. Keep its record until {}.", until.unwrap_or_default())

@@ -52,7 +52,13 @@ pub(super) enum PkiCommand {
     },
     /// After a theft, replace the key that signs the links in digests, single sign-on and the senders of
     /// forwarded mail. The links in earlier digests stop working
-    RotateSecret(Access),
+    RotateSecret {
+        /// Also refuse other servers' bounces of all mail that was forwarded before, real or forged
+        #[arg(long)]
+        refuse_bounces: bool,
+        #[command(flatten)]
+        access: Access,
+    },
     #[command(flatten)]
     Operators(OperatorCommand),
     /// Write node-ID.crt and node-ID.key for a new node, signed by ca.key
@@ -120,12 +126,16 @@ impl Location {
 
 fn print_rotation(SecretRotated { former_key_days }: &SecretRotated) {
     println!(
-        "The secret is replaced. The links in earlier digests no longer work, so their readers must log in."
+        "The secret is replaced. The links in earlier digests no longer work; the next digests have new ones."
     );
-    println!("Bounces of mail that was forwarded before now are accepted for {former_key_days} more days.");
+    if *former_key_days == 0 {
+        println!("Other servers' bounces of mail that was forwarded before now are refused.");
+        return;
+    }
     println!(
-        "A thief could forge such bounces. If that happens, run this command again, which refuses them all."
+        "Bounces of mail that was forwarded before now are accepted for up to {former_key_days} more days."
     );
+    println!("A thief could forge such bounces. If that happens, run this command with --refuse-bounces.");
 }
 
 pub(super) fn run(command: PkiCommand) -> anyhow::Result<ExitCode> {
@@ -140,7 +150,9 @@ pub(super) fn run(command: PkiCommand) -> anyhow::Result<ExitCode> {
             let options = rotation::Options { terms: terms.into(), pause, key_lost };
             rotation::rotate(&location.directory()?, options, &|event| location.print(&event, "  "))?;
         }
-        PkiCommand::RotateSecret(access) => access.show(&access.call(RotateSecret {})?, print_rotation),
+        PkiCommand::RotateSecret { refuse_bounces, access } => {
+            access.show(&access.call(RotateSecret { refuse_bounces })?, print_rotation);
+        }
         PkiCommand::Operators(command) => operators::run(command)?,
         PkiCommand::Node { id, host, dir } => {
             if !(1..=255).contains(&id) {

@@ -1,8 +1,8 @@
 //! Pure. The cluster's secret, and hashes of tokens. Records hold a token's hash, never the token.
 //!
-//! The secret has two uses. As a salt it never changes, because stored passwords and customers' login
-//! addresses derive from it. As the key of signatures it grants something, so a rotation replaces it.
-//! A restore brings back the key of its backup.
+//! The secret has two uses. As a salt it never changes, because stored passwords and customers'
+//! login addresses derive from it. As the key of signatures it grants something, so a rotation
+//! replaces it. A restore brings back the key of its backup.
 
 use aws_lc_rs::{constant_time, digest, hmac};
 use data_encoding::HEXLOWER;
@@ -29,6 +29,9 @@ pub(super) struct ClusterSecret {
 struct Rotation {
     key: String,
     at: Timestamp,
+    /// True if it has ended the grace of all former keys.
+    #[serde(default)]
+    ends_grace: bool,
 }
 
 impl ClusterSecret {
@@ -42,8 +45,8 @@ impl ClusterSecret {
     }
 
     /// Makes `random` the key of signatures.
-    pub(super) fn rotate(&mut self, random: [u8; 32], at: Timestamp) {
-        self.rotations.insert(0, Rotation { key: HEXLOWER.encode(&random), at });
+    pub(super) fn rotate(&mut self, random: [u8; 32], at: Timestamp, ends_grace: bool) {
+        self.rotations.insert(0, Rotation { key: HEXLOWER.encode(&random), at, ends_grace });
         self.rotations.truncate(SIGNING_KEYS_MAX - 1);
     }
 
@@ -55,6 +58,13 @@ impl ClusterSecret {
     /// Lists the present key of signatures and the former ones, newest first.
     pub(super) fn signing_keys(&self) -> impl Iterator<Item = &str> {
         self.rotations.iter().map(|it| it.key.as_str()).chain([self.secret.as_str()])
+    }
+
+    /// Lists the present key, and the former ones that were replaced at a time that `is_recent`.
+    pub(super) fn keys_in_grace(&self, is_recent: impl Fn(Timestamp) -> bool) -> impl Iterator<Item = &str> {
+        let former = self.rotations.iter().take_while(|it| !it.ends_grace && is_recent(it.at)).count();
+        // The oldest rotation of a full list may not have replaced the first key.
+        self.signing_keys().take((1 + former).min(SIGNING_KEYS_MAX - 1))
     }
 
     /// Returns the time of the last rotation.

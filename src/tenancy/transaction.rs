@@ -95,9 +95,11 @@ impl<'a> Transaction<'a> {
     }
 
     /// Replaces the key of [`View::signature`], and of forwarded mail's senders.
-    pub fn rotate_secret(&mut self) -> ServiceResult<()> {
+    ///
+    /// With `ends_grace`, strangers can no longer use the senders of any former key.
+    pub fn rotate_secret(&mut self, ends_grace: bool) -> ServiceResult<()> {
         let mut secret = self.get(&ClusterSecret::key())?.unwrap_or_default();
-        secret.rotate(self.random(), self.now());
+        secret.rotate(self.random(), self.now(), ends_grace);
         self.put(&ClusterSecret::key(), &secret)
     }
 

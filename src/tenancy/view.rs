@@ -223,6 +223,11 @@ impl<'a> View<'a> {
         Ok(secret::keyed_hash(keys.signing_key().as_bytes(), purpose, data))
     }
 
+    /// True if a [`View::signature`] from `time` may no longer be valid.
+    pub fn has_rotated_since(&self, time: Timestamp) -> bool {
+        self.peek(&ClusterSecret::key()).ok().flatten().and_then(|it| it.rotated_at()) >= Some(time)
+    }
+
     /// Returns the version of `content`: the fields that an editor sees and may overwrite.
     pub fn version<T: Serialize>(&self, content: &T) -> ServiceResult<Version> {
         let hash = self.salted_hash("version", to_json(content).to_string().as_bytes())?;

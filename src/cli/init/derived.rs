@@ -1,7 +1,7 @@
 //! `holdfast inventory`: derives `dns.zone` and `firewall.nft` from the machines in the inventory.
 //!
-//! The playbook runs it first, so that an address is edited in one place. It runs it again at its end,
-//! for the DKIM records, which only the running service knows. Otherwise those stay as they are.
+//! The playbook runs it first, so that an address is edited in one place. It runs it again at its
+//! end, for the DKIM records, which only the running service knows. Other runs keep those.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -39,11 +39,19 @@ pub(super) fn listed_dkim_records(dir: &Path) -> anyhow::Result<String> {
     Ok(zone::dkim_records_in(&pem_file::read_optional(&dir.join(ZONE_FILE))?.unwrap_or_default()))
 }
 
-/// Asks the service of the node file `config` for its DKIM records. `None` until it has a key.
-fn current_dkim_records(config: &Path) -> anyhow::Result<Option<String>> {
+/// Asks the service of the node file `config` for the DKIM records that replace `listed`.
+fn current_dkim_records(config: &Path, domain: &str, listed: &str) -> anyhow::Result<String> {
     let access = Access { config: config.into(), identity: None, json: false };
-    let service = access.call(ShowKeys {}).context("asking the service for its DKIM keys")?;
-    Ok((!service.keys.is_empty()).then(|| zone::dkim_records(&service.keys)))
+    let service = access.call(ShowKeys {}).with_context(|| {
+        format!("asking the service for its DKIM keys, with {} as a node's file", config.display())
+    })?;
+    anyhow::ensure!(
+        service.domain.eq_ignore_ascii_case(domain),
+        "{} belongs to the service of {}, and the inventory to {domain}; name a node file of that service",
+        config.display(),
+        service.domain
+    );
+    Ok(if service.keys.is_empty() { listed.into() } else { zone::dkim_records(&service.keys, listed) })
 }
 
 /// Returns the lines that are no comments.
@@ -63,8 +71,10 @@ pub(crate) fn run(Options { dir, dkim_from, dry_run }: &Options) -> anyhow::Resu
     let domain = required("authentication", "domain")?;
     let panel = PanelUrl::parse(required("panel", "url")?).map_err(anyhow::Error::msg)?;
     let present = |name| pem_file::read_optional(&dir.join(name)).map(Option::unwrap_or_default);
-    let current = dkim_from.as_deref().map(current_dkim_records).transpose()?.flatten();
-    let dkim_records = current.map_or_else(|| listed_dkim_records(dir), Ok)?;
+    let mut dkim_records = listed_dkim_records(dir)?;
+    if let Some(config) = dkim_from {
+        dkim_records = current_dkim_records(config, domain, &dkim_records)?;
+    }
     let zone = zone::text(domain, &panel.host, &machines, &dkim_records);
     let rules = firewall::text(&Ports::of_playbook(), &machines, &common.holdfast_operators_from);
     for (name, text, step) in [

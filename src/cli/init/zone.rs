@@ -32,9 +32,14 @@ pub(super) fn first_dkim_record(domain: &str, key: &DkimKey) -> String {
     txt(&key.record_name(domain), &key_record(&key.public_key))
 }
 
-/// Returns the records that DNS needs for the keys of a running service.
-pub(super) fn dkim_records(keys: &[KeyReport]) -> String {
-    let needed = keys.iter().filter(|key| key.state != KeyState::Revoked);
+/// Returns the records that DNS needs for the keys of a running service, in place of `listed`.
+pub(super) fn dkim_records(keys: &[KeyReport], listed: &str) -> String {
+    let needed = keys.iter().filter(|key| match key.state {
+        KeyState::Pending => true,
+        KeyState::Revoked => false,
+        // A restore can bring back a key that was revoked, and whose record is gone for that reason.
+        KeyState::Active | KeyState::Retired => key.published == Some(true) || listed.contains(&key.name),
+    });
     needed.map(|key| txt(&key.name, &key.value)).collect()
 }
 

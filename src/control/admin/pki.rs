@@ -50,7 +50,11 @@ impl Operation for PkiRequest {
 
 /// Replaces the key of links, logins and forwarded mail's senders.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct RotateSecret {}
+pub struct RotateSecret {
+    /// True to refuse strangers' bounces of all mail that was forwarded before.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refuse_bounces: bool,
+}
 
 /// The answer to [`RotateSecret`].
 #[derive(Debug, Serialize, Deserialize)]
@@ -66,13 +70,17 @@ impl Operation for RotateSecret {
         Policy {
             role: Role::Admin,
             runs_on: RunsOn::Primary,
-            audit: Some(Audit::new(Scope::Quorum, "pki rotate-secret")),
+            audit: Some(Audit::new(
+                Scope::Quorum,
+                if self.refuse_bounces { "pki rotate-secret --refuse-bounces" } else { "pki rotate-secret" },
+            )),
             activity: Activity::None,
         }
     }
 
     async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
-        context.service.rotate_secret().await?;
-        answer.end(SecretRotated { former_key_days: srs::VALID_DAYS }).await
+        context.service.rotate_secret(self.refuse_bounces).await?;
+        let former_key_days = if self.refuse_bounces { 0 } else { srs::VALID_DAYS };
+        answer.end(SecretRotated { former_key_days }).await
     }
 }

@@ -1,7 +1,8 @@
 //! Pure. The token in a digest's link: `ITEM-CUSTOMER-SIGNATURE`.
 //!
 //! It stands for one recipient of one message, and so for one mailbox. It grants no login, because
-//! digests get forwarded. It needs no record, and ends with its item or with a rotation of the cluster's secret.
+//! digests get forwarded. It needs no record, and ends with its item or with a rotation of the
+//! cluster's secret.
 
 use data_encoding::BASE32_DNSSEC;
 use holdfast_core::queue::quarantine::ItemId;

@@ -3,8 +3,8 @@
 //! A forwarded message leaves under such a sender, so that SPF passes and bounces come to us.
 //! `HOST` is ours and not the customer's, or a forged From of the customer would pass DMARC.
 //! The hash is keyed with the cluster's secret, which a fleet shares and a backup keeps. After a
-//! rotation, strangers can use the former key's addresses until those would have expired, or until
-//! the next rotation. Our own bounces find their way under any key.
+//! rotation, strangers can use the former key's addresses until those would have expired, unless
+//! the operator has ended that. Our own bounces find their way under any key.
 //!
 //! Such an address takes mail only from the null sender. Each node passes on 50 bounces an hour to
 //! one outside sender, and defers the rest. For an original sender in a domain that we serve, that
@@ -99,8 +99,7 @@ impl Srs {
         let is_recent = |day| self.today.abs_diff(day) <= VALID_DAYS;
         let day = u64::from_str_radix(split(&address.to_string())?.1, 16).ok()?;
         // A thief can sign any day.
-        let takes_former_key = self.secret.rotated_at().is_some_and(|at| is_recent(at.0 / DAY_S));
-        let keys = self.secret.signing_keys().take(1 + usize::from(takes_former_key));
+        let keys = self.secret.keys_in_grace(|replaced| is_recent(replaced.0 / DAY_S));
         original_under(keys, address).filter(|_| is_recent(day))
     }
 }
@@ -123,7 +122,7 @@ mod tests {
         let sender = parse("ann@lab.example");
         let stolen_on = |day| srs("a", day).rewrite(&sender, "mx.example", false).unwrap();
         let mut ours = srs("a", 20_000);
-        ours.secret.rotate([1; 32], Timestamp(20_000 * DAY_S));
+        ours.secret.rotate([1; 32], Timestamp(20_000 * DAY_S), false);
         let new = ours.rewrite(&sender, "mx.example", false).unwrap();
         assert_eq!(srs("a", 20_000).original(&new), None);
         let mut leads_back_on = |day, address: &Mailbox| {
@@ -134,9 +133,12 @@ mod tests {
         assert!(!leads_back_on(20_046, &stolen_on(20_046)));
 
         ours.today = 20_001;
-        ours.secret.rotate([2; 32], Timestamp(20_001 * DAY_S));
-        assert_eq!(ours.recent_original(&stolen_on(20_001)), None);
-        assert_eq!(ours.recent_original(&new), Some(sender.clone()));
+        ours.secret.rotate([2; 32], Timestamp(20_001 * DAY_S), false);
+        let earlier = [stolen_on(20_000), new];
+        assert!(earlier.iter().all(|it| ours.recent_original(it).is_some()), "a second rotation");
+        ours.secret.rotate([3; 32], Timestamp(20_001 * DAY_S), true);
+        ours.secret.rotate([4; 32], Timestamp(20_001 * DAY_S), false);
+        assert!(earlier.iter().all(|it| ours.recent_original(it).is_none()), "the grace was ended");
         assert_eq!(ours.original(&stolen_on(20_000)), Some(sender), "our own bounce");
     }
 

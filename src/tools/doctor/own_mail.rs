@@ -128,8 +128,9 @@ pub(super) fn judge_records(ServiceKeys { keys, .. }: &ServiceKeys, findings: &m
         match (key.state, key.published) {
             (KeyState::Active, Some(true)) => findings.ok(format!("{name} has the DKIM key that signs")),
             (KeyState::Active, Some(false)) => {
-                findings
-                    .fail(format!("{name} lacks the DKIM key that signs; `holdfast dkim show` prints it"));
+                findings.fail(format!(
+                    "{name} lacks the DKIM key that signs; `holdfast dkim show` says what to do"
+                ));
             }
             (KeyState::Pending, Some(false)) => {
                 findings.warn(format!("{name} lacks the new DKIM key; `holdfast dkim show` prints it"));

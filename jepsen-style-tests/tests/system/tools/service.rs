@@ -79,6 +79,12 @@ fn the_service_works_once_its_records_are_published_and_doctor_names_each_missin
     let added = derive();
     assert!(added.contains("\n+ ") && !added.contains("\n- "), "{added}");
     assert_eq!(run("inventory site"), "");
+    shell(nodes.dir(), "cp -r site other; sed -i s/relay.test/other.test/ other/inventory/all.toml");
+    let other = nodes.dir().join("other").display().to_string();
+    assert_fails(
+        &holdfast(&["inventory", &other, "--dkim-from", &nodes.config(1)]),
+        "the service of relay.test",
+    );
 
     // These keep all mail away, or make each customer's SPF fail.
     let spf = ("_spf.relay.test".to_owned(), "TXT".to_owned());

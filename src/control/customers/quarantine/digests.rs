@@ -8,6 +8,7 @@
 //! | the class `blocked`; mail that the server has rejected | nobody |
 //!
 //! A digest that has bounced has named nothing, so that reader's next one names all its mail.
+//! The same holds for a digest whose links have ended with a rotation of the cluster's secret.
 //!
 //! A round reads its mail anew at each leader, and goes on after the last reader in its cursor.
 //!
@@ -226,15 +227,18 @@ impl Digests<'_> {
         }
     }
 
-    /// True if the last digest of `reader` may have bounced.
+    /// True if the last digest of `reader` may have bounced, or its links have ended.
     fn has_missed(&self, view: &View<'_>, reader: &Reader, cursor: &Cursor) -> bool {
         let to = Mailbox::parse_international(&self.address_of(reader));
-        to.is_ok_and(|to| Undelivered::since(view.queue(), &to, cursor.since.at))
+        let has_links = !matches!(reader, Reader::Manager(_));
+        has_links && view.has_rotated_since(cursor.since.at)
+            || to.is_ok_and(|to| Undelivered::since(view.queue(), &to, cursor.since.at))
     }
 
     /// The same for any reader of a cursor.
     fn has_anybody_missed(&self, view: &View<'_>, cursor: &Cursor) -> ServiceResult<bool> {
-        if Undelivered::any_since(view, &self.owner.domain, cursor.since.at) {
+        let since = cursor.since.at;
+        if view.has_rotated_since(since) || Undelivered::any_since(view, &self.owner.domain, since) {
             return Ok(true);
         }
         let mut managers = Vec::new();

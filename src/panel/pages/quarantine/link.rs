@@ -16,7 +16,7 @@ async fn open(cx: &Context) -> Result<Found<Link>, Failure> {
     cx.service().open_link(cx.param("token"), cx.client()).await.map_err(|error| match error {
         ServiceError::NotFound => Failure::new(
             Kind::NotFound,
-            "Mail programs sometimes cut a link in two. Copy all of it from the digest, or ask your administrator for the message.",
+            "Mail programs sometimes cut a link in two. Copy all of it from your newest digest, or ask your administrator for the message.",
         ),
         other => other.into(),
     })

@@ -15,8 +15,12 @@
       check_mode: false
       register: holdfast_derived
       changed_when: holdfast_derived.stdout != ''
-      # The package of a rollback may be older than the command.
-      failed_when: holdfast_derived.rc != 0 and 'unrecognized subcommand' not in holdfast_derived.stderr
+      failed_when:
+        - holdfast_derived.rc != 0
+        # The package of a rollback may be older than the command.
+        - "'unrecognized subcommand' not in holdfast_derived.stderr"
+        # A check may come before the service has ever run.
+        - not (ansible_check_mode and holdfast_asks_for_dkim | default(false))
 
     - name: Show what has changed
       ansible.builtin.debug:

@@ -26,14 +26,15 @@
         - name: List the DKIM keys
           ansible.builtin.command:
             argv: ["{{ holdfast_program }}", dkim, show, --json, --config, "{{ holdfast_cluster.config }}"]
-          register: holdfast_look
+          register: holdfast_dkim_before
           changed_when: false
 
         # The former wrapping key opens it, and while it waits no other is made.
         - name: Revoke a key that waits for its record
           ansible.builtin.command:
             argv: ["{{ holdfast_program }}", dkim, revoke, "{{ item }}", --config, "{{ holdfast_cluster.config }}"]
-          loop: "{{ (holdfast_look.stdout | from_json)['keys'] | selectattr('state', 'eq', 'pending') | map(attribute='selector') }}"
+          loop: >-
+            {{ (holdfast_dkim_before.stdout | from_json)['keys'] | selectattr('state', 'eq', 'pending') | map(attribute='selector') }}
           changed_when: true
 
         - name: Make a new DKIM key
@@ -69,11 +70,15 @@
           - Replace the keys and passwords in your own holdfast_files.
           - After a theft, have the former public certificates revoked, and their ACME account deactivated.
           - After a theft, replace the DKIM keys of your own domains, and have customers replace theirs.
-          - The links in earlier digests no longer work. If somebody forges bounces of forwarded mail with the former
-            secret, run `holdfast pki rotate-secret` once more.
+          - The links in earlier digests no longer work; the next digests have new ones. If somebody forges bounces of
+            forwarded mail with the former secret, run `holdfast pki rotate-secret --refuse-bounces`.
           {% if holdfast_dkim is not skipped %}
+          {% set former = (holdfast_dkim_before.stdout | from_json)['keys'] | selectattr('state', 'in', ['active', 'retired']) %}
           - Publish the DKIM record below. After a theft, wait until `holdfast dkim show` says that DNS has it.
-            Then run `holdfast dkim revoke` for the former active key, which that command names. Delete the record of
-            each revoked key; the next run takes it out of dns.zone. A key that was still waiting is revoked already.
+          {% for key in former %}
+            Then run `holdfast dkim revoke {{ key.selector }}`.
+          {% endfor %}
+            Delete the record of each revoked key; the next run takes it out of dns.zone. Then make a backup,
+            because restoring an earlier one undoes the revocation.
           {{ holdfast_dkim.stdout.split(': pending')[1].splitlines()[1] }}
           {% endif %}

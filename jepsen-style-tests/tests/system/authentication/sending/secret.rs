@@ -30,13 +30,13 @@ fn a_new_secret_ends_earlier_links_and_keeps_passwords_and_bounces() {
     let administrator = panel.administrator(&acme);
     let login = panel.credential(&acme, json!({ "forwarding": true }));
     catch_up(&panel);
-    let next_link = |subject| {
+    let next_links = |subject| {
         panel.quarantine(ANN, subject);
         let digest = panel.digest(&acme, ANN);
-        let link = digest.body.lines().find(|line| line.starts_with(ORIGIN) && line.contains("/q/"));
-        link.unwrap().to_string()
+        let links = digest.body.lines().filter(|line| line.starts_with(ORIGIN) && line.contains("/q/"));
+        Vec::from_iter(links.map(String::from))
     };
-    let link = next_link("Before");
+    let link = next_links("Before").remove(0);
     let browser = panel.browser();
     browser.open(&link).assert_ok();
     let before = forwarded_sender(&panel, &login, "before@far.example");
@@ -46,7 +46,11 @@ fn a_new_secret_ends_earlier_links_and_keeps_passwords_and_bounces() {
     assert!(said(&panel, "pki rotate-secret").contains("45 more days"));
     catch_up(&panel);
     assert_eq!(browser.open(&link).status, 404);
-    browser.open(&next_link("After")).assert_ok();
+    let links = next_links("After");
+    assert_eq!(links.len(), 2, "the earlier message is named again");
+    for link in links {
+        browser.open(&link).assert_ok();
+    }
     let at_home = panel.browser();
     administrator.log_in(&at_home);
     at_home.open(&acme.path).assert_ok();
@@ -57,8 +61,11 @@ fn a_new_secret_ends_earlier_links_and_keeps_passwords_and_bounces() {
 
     said(&panel, "pki rotate-secret");
     catch_up(&panel);
+    bounce_to(&panel, &before).unwrap();
+    assert!(said(&panel, "pki rotate-secret --refuse-bounces").contains("are refused"));
+    catch_up(&panel);
     assert_refused(bounce_to(&panel, &before), "550");
-    bounce_to(&panel, &after).unwrap();
+    assert_refused(bounce_to(&panel, &after), "550");
     said(&panel, &format!("queue expire {waiting} --yes"));
     assert!(arrived(&panel, "pia").contains("max@late.example"));
 }
