@@ -1,4 +1,5 @@
-//! What nodes cost while no mail comes, and at 20 messages a second. Counts, unlike times, hardly grow on a loaded machine.
+//! What nodes cost while no mail comes, and at 20 messages a second. Counts, unlike times, hardly
+//! grow on a loaded machine. Each limit is a quarter to a half above its count on a quiet one.
 
 use std::collections::BTreeMap;
 use std::fs::{read_dir, read_to_string};
@@ -121,8 +122,8 @@ fn a_cluster_is_quiet_when_idle_and_cheap_at_real_rates() {
     let nodes = Nodes::start_all(customer.address());
     let idle = cost(&[&nodes]);
     let mail = cost_of_mail(&[&nodes], &customer);
-    assert!(idle.flushes <= 6.0 && idle.sleeps <= 600.0 && idle.read_kb <= 300.0, "{idle:?}");
-    assert!(mail.flushes <= 7.5 && mail.sleeps <= 110.0, "{mail:?}");
+    assert!(idle.flushes <= 10.0 && idle.sleeps <= 500.0 && idle.read_kb <= 300.0, "{idle:?}");
+    assert!(mail.flushes <= 9.0 && mail.sleeps <= 130.0, "{mail:?}");
 }
 
 #[test]
@@ -137,6 +138,6 @@ fn a_fleet_is_quiet_when_idle_and_cheap_at_real_rates() {
     let clusters = names.map(|name| fleet.nodes(name));
     let idle = cost(&clusters);
     let mail = cost_of_mail(&clusters, &customer);
-    assert!(idle.flushes <= 18.0 && idle.sleeps <= 2200.0 && idle.read_kb <= 900.0, "{idle:?}");
-    assert!(mail.flushes <= 18.0 && mail.sleeps <= 280.0, "{mail:?}");
+    assert!(idle.flushes <= 32.0 && idle.sleeps <= 1900.0 && idle.read_kb <= 900.0, "{idle:?}");
+    assert!(mail.flushes <= 21.0 && mail.sleeps <= 310.0, "{mail:?}");
 }
