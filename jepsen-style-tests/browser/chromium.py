@@ -8,6 +8,8 @@ from pathlib import Path
 from selenium import webdriver
 
 WIDE, NARROW = 1100, 320
+# Only ends a browser that hangs. Beside other tests, axe takes minutes for the API's reference.
+SCRIPT_SECONDS = 480
 AXE = os.environ.get("HOLDFAST_AXE", Path(__file__).parents[2] / "target/peers/axe/axe.min.js")
 
 RUN_AXE = """
@@ -40,7 +42,8 @@ class Chromium(webdriver.Chrome):
                      "host-resolver-rules=" + ",".join(rules + ["MAP * ~NOTFOUND"])]:
             options.add_argument("--" + flag)
         super().__init__(options, webdriver.ChromeService(shutil.which("chromedriver")))
-        self.set_script_timeout(120)
+        self.set_script_timeout(SCRIPT_SECONDS)
+        self.command_executor.client_config.timeout = SCRIPT_SECONDS
         self.axe = Path(AXE).read_text()
         self.view = None
         self.set_view(WIDE, "light")

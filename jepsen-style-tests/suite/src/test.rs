@@ -36,7 +36,7 @@ impl Load {
         Duration::from_mins(match self {
             // It gets only the time that the other tests leave.
             Load::Background => 90,
-            Load::Alone | Load::Shared => 12,
+            Load::Alone | Load::Shared => 20,
         })
     }
 }

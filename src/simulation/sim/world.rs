@@ -70,6 +70,8 @@ pub struct World {
     pub stops: BTreeSet<u64>,
     /// The node to whose files damage is done.
     pub rotten: u64,
+    /// The time of one step. Much of a run's cost is the number of its steps.
+    pub step: Duration,
     watch: Watch,
     pub files: Files,
     now: Duration,
@@ -97,6 +99,7 @@ impl World {
         let others = others.map(|a| (a, Host::new(a, &net, SimDisk::new(0)))).collect();
         let disks = nodes.values().map(|node: &Host| node.disk.clone()).collect();
         World {
+            step: if clusters > 1 { FLEET_STEP } else { STEP },
             net,
             nodes,
             others,
@@ -217,7 +220,7 @@ impl World {
 
     /// One step of time.
     pub fn step(&mut self) -> Result<(), String> {
-        let step = if self.nodes.len() as u64 > NODES { FLEET_STEP } else { STEP };
+        let step = self.step;
         for node in self.nodes.values_mut().chain(self.others.values_mut()) {
             node.step(self.now, step)?;
         }
