@@ -20,7 +20,8 @@ pub(super) async fn apply(
     let dropped: Vec<Option<MessageId>> = {
         let queue = lock(&context.queue);
         // Most drops reach the keeper that never got the copy. One that arrives later is listed, and dropped again.
-        let changes_nothing = |it: &Update| matches!(it, Update::Drop { id, .. } if !queue.has_row(*id) && queue.piece_bodies(*id).is_empty());
+        let is_absent = |id| !queue.has_row(id) && queue.piece_bodies(id).is_empty();
+        let changes_nothing = |it: &Update| matches!(it, Update::Drop { id, .. } if is_absent(*id));
         if updates.iter().all(changes_nothing) {
             return Ok(vec![Verdict::Done; updates.len()]);
         }
