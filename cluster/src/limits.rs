@@ -19,8 +19,9 @@ pub(crate) const FRAME_BYTES_MAX: usize = 64 << 20;
 pub(crate) const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 /// Rows of a snapshot in all. A larger one is refused; the follower stays behind until the queue is smaller.
 pub(crate) const SNAPSHOT_BYTES_MAX: usize = 8 << 30;
-/// Bodies of a snapshot that a follower fetches at the same time: a few MiB of memory on either side.
-pub(crate) const BODIES_IN_FLIGHT_MAX: usize = 32;
+/// Bodies of a snapshot that a follower has asked for and not yet synced, and their bytes.
+pub(crate) const BODIES_IN_FLIGHT_MAX: usize = 1024;
+pub(crate) const BODY_BYTES_IN_FLIGHT_MAX: usize = 32 * BODY_BYTES_MAX;
 /// For so long after a follower that gets a snapshot was last heard of, the entries that it needs next are kept for it.
 pub(crate) const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Entries that a follower keeps below its checkpoint, so that it rarely has to send a snapshot when it leads.

@@ -1,5 +1,8 @@
 //! Fetches the bodies that a received snapshot needs, several at a time. Bodies from an earlier
 //! attempt are reused.
+//!
+//! Bytes bound the work, not a count: a request reserves room for the largest body, and keeps only
+//! what its body needs until that is synced. So hundreds of small bodies share a sync.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -7,10 +10,11 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt};
 use holdfast_storage::{Bytes, LogIndex, LogPosition};
 use openraft::async_runtime::WatchReceiver;
+use tokio::sync::Semaphore;
 
 use crate::clock;
 use crate::cluster::Cluster;
-use crate::limits::{BODIES_IN_FLIGHT_MAX, SNAPSHOT_PART_TIMEOUT};
+use crate::limits::{BODIES_IN_FLIGHT_MAX, BODY_BYTES_IN_FLIGHT_MAX, BODY_BYTES_MAX, SNAPSHOT_PART_TIMEOUT};
 use crate::peer::client::Peer;
 use crate::peer::frame::{PeerRequest, PeerResponse};
 use crate::raft::state_machine_adapter::{Raft, ReceivedSnapshot, Snapshot, SnapshotSource};
@@ -73,13 +77,10 @@ pub(crate) async fn receive<'c>(
     }
     let began = clock::now();
     let last_entry = cluster.inner.log.last().map(|at| at.index);
+    let room = Semaphore::new(BODY_BYTES_IN_FLIGHT_MAX);
     let fetches = futures_util::stream::iter(0..wanted.len()).map(|n| {
         let index = wanted[n];
-        let cluster = cluster.clone();
-        let peer = peer.clone();
-        async move {
-            fetch_body(&cluster, &peer, LogPosition { term, index }, is_beyond_log(index, last_entry)).await
-        }
+        fetch_body(cluster, &peer, &room, LogPosition { term, index }, is_beyond_log(index, last_entry))
     });
     let fetched = fetches.buffer_unordered(BODIES_IN_FLIGHT_MAX);
     let fetched = fetched
@@ -118,8 +119,15 @@ fn is_beyond_log(index: LogIndex, last_entry: Option<LogIndex>) -> bool {
 }
 
 /// Fetches one body, unless `may_reuse` and the local copy matches. Returns the bytes fetched.
-async fn fetch_body(cluster: &Cluster, peer: &Peer, at: LogPosition, may_reuse: bool) -> Result<u64, String> {
+async fn fetch_body(
+    cluster: &Cluster,
+    peer: &Peer,
+    room: &Semaphore,
+    at: LogPosition,
+    may_reuse: bool,
+) -> Result<u64, String> {
     let inner = &cluster.inner;
+    let mut reserved = room.acquire_many(BODY_BYTES_MAX as u32).await.map_err(|e| e.to_string())?;
     if let Ok((bytes, crc)) = inner.log.digest(at.index)
         && may_reuse
     {
@@ -136,6 +144,7 @@ async fn fetch_body(cluster: &Cluster, peer: &Peer, at: LogPosition, may_reuse: 
             if !inner.has_room_for(body.len() as u64, 0) {
                 return Err("no room for the bodies of the snapshot".into());
             }
+            drop(reserved.split(BODY_BYTES_MAX.saturating_sub(body.len())));
             let (tell, told) = tokio::sync::oneshot::channel();
             let bytes = body.len() as u64;
             let body = Bytes::copy_from_slice(&body);
