@@ -32,6 +32,8 @@ pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 32;
 pub(crate) const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
 /// A stream of appends without an answer for this long is given up.
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same at most, for a follower that has lately answered slowly.
+pub(crate) const APPEND_TIMEOUT_MAX: Duration = Duration::from_secs(16);
 /// Connecting and shaking hands.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection between nodes ends when what was sent is not acknowledged by the other's system for so long.

@@ -16,7 +16,6 @@ use super::frame::{self, AppendAnswer, OMITS_BODIES, Purpose};
 use super::outbox::Outbox;
 use crate::clock;
 use crate::lease::{SentAppend, UnansweredAppends};
-use crate::limits::APPEND_TIMEOUT;
 use crate::raft::codec::entry_to_stored;
 use crate::raft::types::{Entry, TypeConfig, log_id, position, raft_vote, stored_vote};
 use crate::sync::lock;
@@ -71,7 +70,11 @@ impl AppendConnection {
     }
 
     /// Sends a request. Cancelling this call leaves the connection unusable.
-    pub(super) async fn send(&mut self, mut request: AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
+    pub(super) async fn send(
+        &mut self,
+        mut request: AppendEntriesRequest<TypeConfig>,
+        time_limit: Duration,
+    ) -> Result<(), String> {
         let vote = stored_vote(&request.vote);
         let now = clock::now();
         if self.in_flight() == 0 {
@@ -95,12 +98,15 @@ impl AppendConnection {
         } else {
             self.out.put(OMITS_BODIES, &(head, omitted), raw)
         }
-        self.out.send(&mut self.writer, APPEND_TIMEOUT).await
+        self.out.send(&mut self.writer, time_limit).await
     }
 
     /// Returns the answer to the oldest request, and its round-trip time. Safe to cancel.
-    pub(super) async fn receive(&mut self) -> Result<(AppendResult<TypeConfig>, Duration), String> {
-        let deadline = self.waiting_since + APPEND_TIMEOUT;
+    pub(super) async fn receive(
+        &mut self,
+        time_limit: Duration,
+    ) -> Result<(AppendResult<TypeConfig>, Duration), String> {
+        let deadline = self.waiting_since + time_limit;
         let frame =
             timeout_at(deadline.into(), self.reader.next()).await.map_err(|_| "no answer to an append")??;
         self.may_omit_bodies = frame.id == OMITS_BODIES;

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::append_connection::AppendConnection;
 use super::client::LocalNode;
 use crate::clock;
+use crate::limits::APPEND_TIMEOUT;
 use crate::raft::types::TypeConfig;
 
 /// Unanswered heartbeats at which the connection is replaced. openraft's follower reads no further.
@@ -90,12 +91,12 @@ impl HeartbeatTask {
                     self.warn_if_late(connection.waited(), time_limit);
                     return Err("too many unanswered heartbeats".into());
                 }
-                connection.send(heartbeat.request).await?;
+                connection.send(heartbeat.request, APPEND_TIMEOUT).await?;
                 waiting.push_back(heartbeat.answer);
             }
             tokio::select! {
                 biased;
-                received = connection.receive(), if !waiting.is_empty() => {
+                received = connection.receive(APPEND_TIMEOUT), if !waiting.is_empty() => {
                     let took = received.as_ref().map_or(connection.waited(), |(_, took)| *took);
                     self.warn_if_late(took, time_limit);
                     let (answer, _) = received?;

@@ -12,6 +12,7 @@
 //! | `access` | authorization by membership |
 //! | `client`, `network` | outgoing requests, and openraft's network on top |
 //! | `append_connection`, `heartbeat` | outgoing appends and heartbeats |
+//! | `answer_timeout` | the time that a follower gets for an append |
 //! | `commit_notices` | commits that wait for the next append |
 //! | `forwarded` | bodies that do not return to the node that has forwarded them |
 //! | `server`, `pending_handshakes` | incoming connections |
@@ -20,6 +21,7 @@
 //! | `isolation` | the drill's switch that cuts this node off |
 
 mod access;
+mod answer_timeout;
 mod append_connection;
 pub(crate) mod client;
 mod commit_notices;

@@ -19,6 +19,7 @@ use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteR
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
+use super::answer_timeout::AnswerTimeout;
 use super::append_connection::AppendConnection;
 use super::client::{LocalNode, Peer, PeerError};
 use super::commit_notices::{Append, CommitNotices};
@@ -49,6 +50,7 @@ pub(crate) struct Link {
     peer: Peer,
     /// Kept open between streams that ended well.
     spare: Option<AppendConnection>,
+    timeout: AnswerTimeout,
     /// Set if this link carries heartbeats.
     heartbeats: Option<HeartbeatSender>,
 }
@@ -63,6 +65,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftTransport {
             address: node.address.clone(),
             peer: Peer::new(self.local.clone(), target, node.address.clone()),
             spare: None,
+            timeout: AnswerTimeout::default(),
             heartbeats: None,
         }
     }
@@ -127,6 +130,7 @@ struct AppendStream<'s, S> {
     stall: StalledStream,
     notices: CommitNotices,
     spare: &'s mut Option<AppendConnection>,
+    timeout: &'s mut AnswerTimeout,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_, S> {
@@ -141,7 +145,8 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_
             let room = !self.input_ended && in_flight < in_flight_max;
             tokio::select! {
                 biased;
-                received = self.connection.receive(), if in_flight > 0 => {
+                received = self.connection.receive(self.timeout.limit()), if in_flight > 0 => {
+                    self.timeout.note(received.as_ref().map_or(self.connection.waited(), |(_, took)| *took));
                     let answer = received.map(|(answer, _)| answer).map_err(broken);
                     // The follower ends its stream after a rejection.
                     let goes_on = matches!(answer, Ok(Ok(_)));
@@ -161,7 +166,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_
                             continue;
                         }
                         self.is_catching_up = is_large(&request);
-                        if let Err(why) = self.connection.send(request).await {
+                        if let Err(why) = self.connection.send(request, self.timeout.limit()).await {
                             return Some((Err(broken(why)), None));
                         }
                     }
@@ -249,6 +254,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 stall,
                 notices: CommitNotices::default(),
                 spare: &mut self.spare,
+                timeout: &mut self.timeout,
             };
             let stream =
                 futures_util::stream::unfold(Some(appends), |state| async move { state?.next().await });

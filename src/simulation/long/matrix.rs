@@ -160,6 +160,33 @@ fn load_and_dead_customers_alarm_nobody() {
     check(Part::CustomersServer, NODE);
 }
 
+/// An append can wait for two syncs, and so for longer than a dead link may be silent.
+#[test]
+fn a_quorum_with_a_slow_disk_commits_at_the_pace_of_its_syncs() {
+    let seed = single_seed();
+    let longest_pause = move |sync: Duration| {
+        let mut world = start(seed, Cell { failure: Failure::Slow, place: Place::Follower, ..FLEET })?;
+        let leader = operator::leader(&world, 0).ok_or("nobody leads")?.0;
+        let slow = 1 + leader % 3;
+        world.nodes[&slow].disk.set_sync_time(sync, sync);
+        world.kill(1 + slow % 3, false);
+        world.go_on(SERVED_WITHIN)?;
+        let applied = |world: &World| *world.running()[&leader].cluster.applied().borrow();
+        let mut longest = Duration::ZERO;
+        for _ in 0..10 {
+            let began = world.now();
+            let before = applied(&world);
+            world.wait_until(SERVED_WITHIN, "a commit", |world| applied(world) > before)?;
+            longest = longest.max(world.now() - began);
+        }
+        Ok(longest)
+    };
+    for sync in [1000, 1200, 2500].map(Duration::from_millis) {
+        let pause = seeded(seed, move || longest_pause(sync)).unwrap();
+        assert!(pause <= 2 * sync + episodes::SECOND / 2, "no commit for {pause:?} with syncs of {sync:?}");
+    }
+}
+
 /// Any cell of a fleet of three.
 const FLEET: Cell = Cell { part: Part::Disk, failure: Failure::Hung, place: Place::Datacenter };
 
