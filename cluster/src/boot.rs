@@ -37,6 +37,7 @@ use crate::raft::types::position;
 use crate::recovery::fencing::{RecoveryFence, is_marked_removed};
 use crate::recovery::recovery_peers::RecoveryPeers;
 use crate::recovery::{affected_messages, repair};
+use crate::role::RoleChanges;
 use crate::settings::{ClusterSettings, Removal, StartError};
 use crate::snapshot::fetch;
 use crate::supervision::{self, OnFatal};
@@ -331,6 +332,7 @@ impl StartingNode {
             has_recovered: AtomicBool::new(false),
             has_checked_bodies: AtomicBool::new(false),
             read_index: Mutex::default(),
+            role_changes: Default::default(),
             failed_trials: Mutex::default(),
             status_extension: OnceLock::new(),
             shared_report: Mutex::default(),
@@ -404,6 +406,7 @@ async fn start_raft(
     let raft = Raft::new(inner.id, Arc::new(config), network, store, inner.state_machine.clone())
         .await
         .map_err(|e| StartError::State(format!("starting consensus: {e}")))?;
+    tokio::spawn(RoleChanges::of(&raft).announce(inner.role_changes.clone()));
     drop(inner.placement_waiter.set(PlacementWaiter::new(raft.clone())));
     drop(inner.raft.set(raft.clone()));
     tokio::spawn(membership::track_peers(cluster.clone(), raft, addresses));

@@ -12,12 +12,11 @@ use holdfast_storage::encryption::KeyId;
 use holdfast_storage::{Bytes, Log, LogIndex, ReadError, Rows, ScrubReport, SpaceReport, Term};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use openraft::metrics::RaftServerMetrics;
-use openraft::type_config::alias::WatchReceiverOf;
 use tokio::sync::watch;
 
 use crate::backpressure::ProposalBackpressure;
 use crate::clock::{self, Grid};
+use crate::link_trials::FailedTrials;
 use crate::machine::{AdmissionRefused, StateMachine};
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::KnownMembers;
@@ -25,10 +24,11 @@ use crate::peer::refused_body::RefusedBody;
 use crate::placement::wait::{PlacedIndex, PlacementWaiter};
 use crate::placement::{Member, is_placed};
 use crate::raft::state_machine_adapter::{Raft, StateMachineAdapter};
-use crate::raft::types::{TypeConfig, position};
+use crate::raft::types::position;
 use crate::read_index::ReadIndex;
 use crate::recovery::fencing::RecoveryFence;
 use crate::report::SharedReport;
+use crate::role::RoleWatch;
 use crate::snapshot::transfer::{IncomingSnapshot, OutgoingSnapshots};
 use crate::sync::lock;
 
@@ -79,8 +79,9 @@ pub(crate) struct ClusterShared {
     pub(crate) has_checked_bodies: AtomicBool,
     /// Freshness of the applied state.
     pub(crate) read_index: Mutex<ReadIndex>,
-    /// See [`Cluster::failed_trials`].
-    pub(crate) failed_trials: Mutex<BTreeSet<u64>>,
+    /// See [`Cluster::role_watch`].
+    pub(crate) role_changes: watch::Sender<()>,
+    pub(crate) failed_trials: Mutex<FailedTrials>,
     /// Source of the upper layers' status.
     pub(crate) status_extension: OnceLock<StatusExtension>,
     /// See [`Cluster::shared_report`].
@@ -127,28 +128,6 @@ impl PlacementWatch {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
-    }
-}
-
-/// See [`Cluster::role_watch`].
-pub struct RoleWatch {
-    metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
-    seen: RaftServerMetrics<TypeConfig>,
-}
-
-impl RoleWatch {
-    /// Waits for the next change; one that came since the last call counts.
-    pub async fn changed(&mut self) {
-        while self.metrics.changed().await.is_ok() {
-            let current = self.metrics.borrow_watched();
-            // A follower's last contact changes with each entry, and says nothing about its role.
-            self.seen.last_leader_contact = current.last_leader_contact;
-            if self.seen != *current {
-                self.seen = current.clone();
-                return;
-            }
-        }
-        std::future::pending().await
     }
 }
 
@@ -248,9 +227,7 @@ impl Cluster {
 
     /// Returns a watch on this node's role, the term, the leader and the members.
     pub fn role_watch(&self) -> RoleWatch {
-        let metrics = self.raft().server_metrics();
-        let seen = metrics.borrow_watched().clone();
-        RoleWatch { metrics, seen }
+        RoleWatch(self.inner.role_changes.subscribe())
     }
 
     /// Returns a watch on leadership and the placed index.

@@ -10,7 +10,7 @@
 //!
 //! | module | content |
 //! | --- | --- |
-//! | `machine`, `cluster`, `status`, `report` | the interface to the layers above |
+//! | `machine`, `cluster`, `status`, `report`, `role` | the interface to the layers above |
 //! | `settings`, `boot`, `formation` | start-up |
 //! | `supervision` | exit when consensus fails |
 //! | `proposal`, `backpressure`, `placement` | from a command to its proof |
@@ -59,6 +59,7 @@ pub mod recovery;
 mod removal;
 mod report;
 mod retention;
+mod role;
 mod settings;
 mod snapshot;
 mod status;
@@ -70,7 +71,7 @@ mod contract;
 
 pub use blocking::blocking;
 pub use boot::{run, start};
-pub use cluster::{Answerer, Cluster, PlacementWatch, RoleWatch};
+pub use cluster::{Answerer, Cluster, PlacementWatch};
 pub use holdfast_storage::{Bytes, LogIndex, LogPosition, ReadError, SpaceReport, Term};
 pub use lease::FinalDotPermit;
 pub use limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
@@ -86,5 +87,6 @@ pub use placement::{Member, Placement};
 pub use proposal::{Fence, ProposeError, Proposed};
 pub use question::NoAnswer;
 pub use report::{ClusterReport, NodeReport};
+pub use role::RoleWatch;
 pub use settings::{ClusterSettings, Removal, StartError};
 pub use status::{FOLLOWER, RECOVERING};

@@ -28,6 +28,7 @@ use crate::placement::{Member, is_placed, placed_index};
 use crate::raft::state_machine_adapter::Raft;
 use crate::raft::types::{LogId, TypeConfig, position};
 use crate::report::NodeReport;
+use crate::role::RoleChanges;
 use crate::status::RECOVERING;
 use crate::sync::lock;
 
@@ -520,10 +521,10 @@ async fn committed(
 
 /// Keeps the peer connections and `has_one_voter` in step with the membership. Ends with the node.
 pub(crate) async fn track_peers(cluster: Cluster, raft: Raft, mut addresses: BTreeMap<u64, String>) {
-    let mut metrics = raft.server_metrics();
+    let mut role = RoleChanges::of(&raft);
     loop {
-        let wanted: BTreeMap<u64, String> = metrics
-            .borrow_and_update()
+        let wanted: BTreeMap<u64, String> = role
+            .current()
             .membership_config
             .nodes()
             .filter(|(id, _)| **id != cluster.inner.id)
@@ -544,7 +545,7 @@ pub(crate) async fn track_peers(cluster: Cluster, raft: Raft, mut addresses: BTr
             }
             addresses = wanted;
         }
-        if metrics.changed().await.is_err() {
+        if !role.next().await {
             return;
         }
     }

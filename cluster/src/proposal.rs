@@ -250,16 +250,9 @@ impl Cluster {
     }
 
     async fn other_leader_than(&self, leader: u64) {
-        let mut metrics = self.raft().server_metrics();
-        loop {
-            let current = metrics.borrow_watched().current_leader;
-            if current.is_some_and(|now| now != leader) {
-                return;
-            }
-            if metrics.changed().await.is_err() {
-                // The node is stopping; the other branches end the wait.
-                std::future::pending::<()>().await;
-            }
+        let mut role = self.role_watch();
+        while self.leader().is_none_or(|now| now == leader) {
+            role.changed().await;
         }
     }
 }

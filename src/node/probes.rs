@@ -81,7 +81,7 @@ impl Probes {
         {
             add(Work::Forward, Some(leader), Some(format!("it cannot pass mail to node {leader}")));
         }
-        for peer in cluster.failed_trials() {
+        for peer in cluster.take_failed_trials() {
             add(
                 Work::Call,
                 Some(peer),
