@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_simulation::world::World;
-use holdfast_simulation::{first_seed, nemesis, number, play, profile, run_apart, run_seeds, stay_on};
+use holdfast_simulation::{first_seed, nemesis, number, play, profile, run_apart, run_seeds};
 
 const TEST: &str = "random_faults::p1_whatever_is_broken_no_mail_is_lost";
 
@@ -18,9 +18,6 @@ fn p1_whatever_is_broken_no_mail_is_lost() {
         assert_eq!(run_seeds(TEST, first..first + seeds, faults), 0, "seeds that were not well: see above");
         return;
     };
-    if let Some(core) = number("HOLDFAST_CORE") {
-        stay_on(core as usize);
-    }
     let script = move |world: &mut World| {
         holdfast_base::sync::lock(&world.ledger).writes_records = true;
         holdfast_base::sync::lock(&world.ledger).judges_mail = true;
@@ -41,7 +38,7 @@ fn p1_whatever_is_broken_no_mail_is_lost() {
 #[test]
 fn a_seed_is_a_schedule() {
     let run = || {
-        let (is_well, said) = run_apart(TEST, 7, Duration::from_secs(15), 0);
+        let (is_well, said) = run_apart(TEST, 7, Duration::from_secs(15));
         assert!(is_well, "{said}");
         let trace = said.split("trace ").nth(1).and_then(|rest| rest.get(..16)).map(str::to_owned);
         trace.expect("it tells its trace")

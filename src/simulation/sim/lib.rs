@@ -86,6 +86,7 @@ pub fn seeded<T: Send + 'static>(
         drop(log.try_init());
     }
     let run = move || {
+        stay_on_this_core();
         holdfast_seeded::follow(seed);
         world::note_panics();
         run()
@@ -93,12 +94,12 @@ pub fn seeded<T: Send + 'static>(
     std::thread::spawn(run).join().unwrap_or_else(|_| Err("it panicked".into()))
 }
 
-/// From now on this thread and those that it starts run on one core: they take turns, and nobody is to be woken on another.
-pub fn stay_on(core: usize) {
+/// Keeps this thread and those that it starts on one core. They take turns, and waking another core is slow.
+fn stay_on_this_core() {
     let mut cores = rustix::thread::CpuSet::new();
-    cores.set(core);
+    cores.set(rustix::thread::sched_getcpu());
     if let Err(e) = rustix::thread::sched_setaffinity(None, &cores) {
-        eprintln!("core {core}: {e}; this takes longer");
+        eprintln!("staying on one core: {e}; this takes longer");
     }
 }
 
@@ -128,13 +129,12 @@ pub fn first_seed() -> u64 {
     suite_seed() * 1_000_000
 }
 
-/// Runs a seed in a process of its own, on one core. Whether all was well, and what it said of the seed.
-pub fn run_apart(test: &str, seed: u64, faults: Duration, core: usize) -> (bool, String) {
+/// Runs a seed in a process of its own. Whether all was well, and what it said of the seed.
+pub fn run_apart(test: &str, seed: u64, faults: Duration) -> (bool, String) {
     let ran = std::process::Command::new(std::env::current_exe().expect("this is a program"))
         .args(["--nocapture", "--exact", test])
         .env("HOLDFAST_SEED", seed.to_string())
         .env("HOLDFAST_SECONDS", faults.as_secs().to_string())
-        .env("HOLDFAST_CORE", core.to_string())
         .output()
         .expect("it starts once more");
     let text = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
@@ -159,7 +159,7 @@ pub fn run_seeds(test: &str, seeds: std::ops::Range<u64>, faults: Duration) -> u
     let totals = Mutex::new(BTreeMap::new());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
-        for core in 0..cores {
+        for _ in 0..cores {
             let next = &next;
             let bad = &bad;
             let totals = &totals;
@@ -169,7 +169,7 @@ pub fn run_seeds(test: &str, seeds: std::ops::Range<u64>, faults: Duration) -> u
                     if seed >= seeds.end {
                         return;
                     }
-                    let (is_well, said) = run_apart(test, seed, faults, core);
+                    let (is_well, said) = run_apart(test, seed, faults);
                     said.lines()
                         .filter(|line| !line.starts_with("counts "))
                         .for_each(|line| println!("{line}"));

@@ -10,7 +10,7 @@ use holdfast_simulation::fleet::episodes::{EPISODES, Episode};
 use holdfast_simulation::fleet::{operator, run, unformed};
 use holdfast_simulation::mail::{Told, is_long};
 use holdfast_simulation::world::World;
-use holdfast_simulation::{clients, first_seed, judge, number, profile, run_seeds, seeded, sites, stay_on};
+use holdfast_simulation::{clients, first_seed, judge, number, profile, run_seeds, seeded, sites};
 
 const TEST: &str = "fleet::p1_no_datacenter_loses_mail";
 
@@ -29,7 +29,6 @@ fn p1_no_datacenter_loses_mail() {
             "seeds that failed: see above"
         );
     };
-    number("HOLDFAST_CORE").into_iter().for_each(|core| stay_on(core as usize));
     // Consecutive seeds begin with each episode in turn.
     let choose = move |world: &mut World| {
         let kind =

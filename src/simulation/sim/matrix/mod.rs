@@ -36,8 +36,8 @@ use crate::{judge, services, sites};
 const SICK: u64 = 0;
 /// Time after a phase's limit in which mail must keep flowing.
 const PROOF_TIME: Duration = Duration::from_secs(22);
-/// Three datacenters are costly, and are judged in seconds. Steps this long disturb some cells of smaller worlds.
-const STEP_OF_THREE: Duration = Duration::from_millis(5);
+/// Longer than in other simulations, because the cells are many, and are judged in seconds.
+const STEP: Duration = Duration::from_millis(5);
 
 /// Runs `cell`, and returns what was seen.
 ///
@@ -90,9 +90,7 @@ fn excuse(world: &World, time: Duration) {
 pub fn start(seed: u64, cell: Cell) -> Result<World, String> {
     let clusters = cell.clusters();
     let mut world = World::with_clusters(seed, clusters);
-    if clusters == 3 {
-        world.step = STEP_OF_THREE;
-    }
+    world.step = STEP;
     world.files.serve_operators();
     if cell.part == Part::Scanner {
         world.files.scan_mail();
