@@ -20,7 +20,7 @@ use crate::clock;
 use crate::disk::DiskFile;
 use crate::error::ReadError;
 use crate::limits::{BODY_BYTES_MAX, MOVE_ROUND_BYTES, SEARCH_RECORDS_MAX};
-use crate::log::record_io::{body_crc_at, header_at, read};
+use crate::log::record_io::{body_crc_at, read_record};
 use crate::log::recovery::FoundRecord;
 use crate::log::request::WriteEffect;
 use crate::log::scan::read_records;
@@ -105,7 +105,7 @@ impl Compaction {
             && let Some(live) = self.left.pop_front()
         {
             let copy = match live {
-                LiveRecord::Body(index, location) => self.body(inner, index, location)?,
+                LiveRecord::Body(index, location) => self.body(inner, index, location),
                 LiveRecord::Row(key, location) => self.row(inner, key, location)?,
             };
             bytes += copy.as_ref().map_or(0, |(record, _)| record.head.len() + record.body.len());
@@ -114,27 +114,21 @@ impl Compaction {
         Ok(copies)
     }
 
-    fn body(
-        &self,
-        inner: &LogShared,
-        index: LogIndex,
-        location: Location,
-    ) -> Result<Option<(Record, WriteEffect)>, ReadError> {
+    fn body(&self, inner: &LogShared, index: LogIndex, location: Location) -> Option<(Record, WriteEffect)> {
         let live = |inner: &LogShared| match inner.state().bodies.get(&index) {
             Some((ticket, place)) if place == Some(location) => Some(ticket),
             _ => None,
         };
-        let Some(ticket) = live(inner) else { return Ok(None) };
+        let ticket = live(inner)?;
         debug_assert!(location.body_bytes as usize <= BODY_BYTES_MAX);
         let keys = &inner.options.keys;
-        match read(&*self.file, keys, location, Some(index), true) {
-            Ok((_, body)) => {
-                let at = header_at(&*self.file, location)?.at;
+        match read_record(&*self.file, keys, location, Some(index), true) {
+            Ok(Record { at, body, .. }) => {
                 let record = Record { kind: Kind::Body, at, head: Bytes::new(), body };
-                Ok(Some((record, WriteEffect::MovedBody(ticket, location))))
+                Some((record, WriteEffect::MovedBody(ticket, location)))
             }
             // It was erased between looking and reading.
-            Err(_) if live(inner).is_none() => Ok(None),
+            Err(_) if live(inner).is_none() => None,
             // Whoever needs it finds out; the segment stays until the others have brought it.
             Err(error) => {
                 let crc = body_crc_at(&*self.file, keys, location).ok();
@@ -143,7 +137,7 @@ impl Compaction {
                     tracing::error!(%error, "a body is damaged");
                     state.body_lost(index, location, crc);
                 }
-                Ok(None)
+                None
             }
         }
     }
@@ -159,9 +153,8 @@ impl Compaction {
         if !live(inner) {
             return Ok(None);
         }
-        match read(&*self.file, &inner.options.keys, location, None, false) {
-            Ok((head, _)) => {
-                let at = header_at(&*self.file, location)?.at;
+        match read_record(&*self.file, &inner.options.keys, location, None, false) {
+            Ok(Record { at, head, .. }) => {
                 let record = Record { kind: Kind::Row, at, head, body: Bytes::new() };
                 Ok(Some((record, WriteEffect::MovedRow { key, from: location })))
             }

@@ -10,7 +10,7 @@ use crate::disk::DiskFile;
 use crate::encryption::Keyring;
 use crate::error::ReadError;
 use crate::position::{Location, LogIndex};
-use crate::record::{self, HEADER_BYTES, Header, Invalid};
+use crate::record::{self, HEADER_BYTES, Invalid, Record};
 
 /// Computes the CRC-32 of a row record's head: the key, then the row.
 pub(crate) fn row_crc(key: u128, row: &[u8]) -> u32 {
@@ -22,15 +22,6 @@ pub(crate) fn row_crc(key: u128, row: &[u8]) -> u32 {
 
 pub(super) fn damaged(at: Location, why: &str) -> ReadError {
     ReadError::Damaged { at, why: why.into() }
-}
-
-/// Reads the record header at `location`.
-pub(crate) fn header_at(file: &dyn DiskFile, location: Location) -> Result<Header, ReadError> {
-    let mut bytes = [0; HEADER_BYTES];
-    file.read_at(&mut bytes, location.offset as u64)
-        .map_err(|error| ReadError::Io { at: location, error })?;
-    record::read_header(&bytes, location.segment, location.offset)
-        .map_err(|invalid| damaged(location, &invalid.to_string()))
 }
 
 /// Reads the CRC-32 of the original body at `location`, even if that body is damaged or erased.
@@ -52,6 +43,17 @@ pub(crate) fn read(
     index: Option<LogIndex>,
     with_body: bool,
 ) -> Result<(Bytes, Bytes), ReadError> {
+    read_record(file, keys, location, index, with_body).map(|record| (record.head, record.body))
+}
+
+/// Like [`read`], with the record's kind and position.
+pub(crate) fn read_record(
+    file: &dyn DiskFile,
+    keys: &Keyring,
+    location: Location,
+    index: Option<LogIndex>,
+    with_body: bool,
+) -> Result<Record, ReadError> {
     let head_end = HEADER_BYTES + location.head_bytes as usize;
     let body_bytes = if with_body { location.body_bytes as usize } else { 0 };
     let mut bytes = vec![0; head_end + body_bytes];
@@ -75,7 +77,7 @@ pub(crate) fn read(
             Cow::Owned(text) => text.into(),
         };
         let body = if with_body { header.decrypt_body(&head, body, &keys)? } else { body };
-        Ok((text, body))
+        Ok(Record { kind: header.kind, at: header.at, head: text, body })
     };
     open().map_err(|invalid: Invalid| damaged(location, &invalid.to_string()))
 }
