@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::newest::Newest;
 use super::tally::Tally;
 use crate::mail_event::{Kind, MailEvent, Owners, Record};
 
@@ -19,20 +20,23 @@ pub trait Ownership: Send {
     fn may_save_counts(&self) -> bool;
 }
 
-/// Returns `records` with the owners of their recipients.
-pub(super) fn attribute(records: &str, ownership: &dyn Ownership, tally: &mut Tally) -> String {
+/// Returns `records` with the owners of their recipients, and their bounds.
+pub(super) fn attribute(records: &str, ownership: &dyn Ownership, tally: &mut Tally) -> (String, Newest) {
+    let mut newest = Newest::default();
     let mut out = String::with_capacity(records.len() * 9 / 8);
     let mut known = BTreeMap::new();
     // The `Connection` of a transaction precedes its attempts.
     let mut encrypted = None;
     for (record, text) in Record::all(records) {
         out.push_str(text);
-        let is_read = record.kind().names_recipients() || record.kind() == Kind::Connection;
-        let Some(event) = is_read.then(|| record.event()).flatten() else { continue };
-        if let MailEvent::Connection { id, tls } = event {
+        let is_read =
+            record.kind().names_recipients() || matches!(record.kind(), Kind::Connection | Kind::Notice);
+        let event = is_read.then(|| record.event()).flatten();
+        newest.note(&record, event.as_ref());
+        if let Some(MailEvent::Connection { id, tls }) = event {
             encrypted = tls.map(|_| (id, record.unix_ms));
-            continue;
         }
+        let Some(event) = event.filter(|_| record.kind().names_recipients()) else { continue };
         if let Some((customer, sender)) = record.owners.sender() {
             tally.count_outgoing(customer, sender, record.unix_ms, &event);
             continue;
@@ -52,5 +56,5 @@ pub(super) fn attribute(records: &str, ownership: &dyn Ownership, tally: &mut Ta
             tally.count_incoming(owner, *recipient, record.unix_ms, &event, is_encrypted);
         }
     }
-    out
+    (out, newest)
 }

@@ -30,6 +30,7 @@ use holdfast_base::config::trace::TraceSection;
 use holdfast_storage::Keyring;
 
 use super::frame::{self, Codec, Content};
+use super::newest::Newest;
 use super::statement::{Gap, GapCause, Time};
 use crate::mail_event::record_end;
 
@@ -61,6 +62,8 @@ pub(super) struct JournalFile {
     pub(super) begun: Time,
     pub(super) written: Time,
     pub(super) bytes: u64,
+    /// `None` if that is unknown, or if the file records a gap, which every search must report.
+    pub(super) newest: Option<Newest>,
 }
 
 impl JournalFile {
@@ -70,7 +73,7 @@ impl JournalFile {
         let begun = Time(begun.parse().ok()?);
         let metadata = path.symlink_metadata().ok().filter(fs::Metadata::is_file)?;
         let written = begun.max(DateTime::<Utc>::from(metadata.modified().ok()?).into());
-        Some(JournalFile { path, number, begun, written, bytes: metadata.len() })
+        Some(JournalFile { path, number, begun, written, bytes: metadata.len(), newest: None })
     }
 
     /// Reads the file as far as it was written when this value was taken. `end` dates a torn tail.
@@ -239,8 +242,13 @@ impl Files {
 
     /// Writes a batch, which may be empty, and applies the retention. A failure leaves a gap.
     pub(super) fn append(&mut self, records: &str, now: Time) {
+        self.append_bounded(records, None, now);
+    }
+
+    /// Like [`Files::append`], with the batch's bounds if they are known.
+    pub(super) fn append_bounded(&mut self, records: &str, newest: Option<Newest>, now: Time) {
         let from = std::mem::replace(&mut self.last_batch, now);
-        self.failure = self.is_on().then(|| self.write(records, now).err()).flatten();
+        self.failure = self.is_on().then(|| self.write(records, newest, now).err()).flatten();
         if !self.is_on() {
             self.open = None;
             self.unwritten_gaps.clear();
@@ -308,7 +316,7 @@ impl Files {
         present
     }
 
-    fn write(&mut self, mut records: &str, now: Time) -> io::Result<()> {
+    fn write(&mut self, mut records: &str, newest: Option<Newest>, now: Time) -> io::Result<()> {
         // Without room no file is begun either, so that the next start finds the gap's beginning.
         if !records.is_empty() || !self.unwritten_gaps.is_empty() {
             require_room(&self.dir, records.len(), self.reserve_bytes)?;
@@ -330,6 +338,8 @@ impl Files {
             open.write_all_at(&bytes, file.bytes)?;
             file.bytes += bytes.len() as u64;
             file.written = now;
+            let newest = newest.filter(|_| self.unwritten_gaps.is_empty());
+            file.newest = file.newest.zip(newest).map(|(before, added)| before.and(added));
             self.unwritten_gaps.clear();
             self.unsynced_since.get_or_insert(now);
             records = rest;
@@ -349,7 +359,8 @@ impl Files {
         let number = self.list.back().map_or(1, |last| last.number + 1);
         let path = self.dir.join(format!("{number:08}-{}.journal", now.0));
         self.open = Some(create(&path)?);
-        self.list.push_back(JournalFile { path, number, begun: now, written: now, bytes: 0 });
+        let newest = Some(Newest::default());
+        self.list.push_back(JournalFile { path, number, begun: now, written: now, bytes: 0, newest });
         File::open(&self.dir)?.sync_all()
     }
 

@@ -19,6 +19,7 @@ use super::attribution::{Ownership, attribute};
 use super::feed::{Feed, Part};
 use super::files::{Files, JournalFile};
 use super::frame::Content;
+use super::newest::Newest;
 use super::statement::{Coverage, Gap, GapCause, Time};
 use super::tally::{Offer, Tally};
 use super::tally_file::TallyFile;
@@ -155,12 +156,15 @@ impl Journal {
             if let Some(from) = self.feed.take(part, records) {
                 files.note_gap(Gap { from, to: now, cause: GapCause::Overload });
             }
+            let mut newest = None;
             if let Some(ownership) = ownership.as_mut().filter(|_| !records.is_empty()) {
                 self.saves_counts.fetch_or(ownership.may_save_counts(), Ordering::Relaxed);
-                *records = attribute(records, &***ownership, &mut lock(&self.tally));
+                let (attributed, bounds) = attribute(records, &***ownership, &mut lock(&self.tally));
+                *records = attributed;
+                newest = Some(bounds);
             }
             retention.iter().for_each(|new| files.retention = new.clone());
-            files.append(records, now);
+            files.append_bounded(records, newest, now);
             self.feed.finish(part, records, files.failure.take().map_or(Ok(()), Err));
         }
         let reach_ms = parts[Part::Messages as usize].0.shortened_to_ms(now);
@@ -209,11 +213,12 @@ impl Journal {
     }
 
     /// Passes the batches that may have records within `window` to `each`, newest first, each with
-    /// the time of its writing. Blocks while it reads.
+    /// the time of its writing. Leaves out the files whose mail `is_too_old`. Blocks while it reads.
     pub(super) fn scan(
         &self,
         part: Part,
         Window { since, until, deadline }: Window,
+        is_too_old: &dyn Fn(Newest) -> bool,
         each: &mut dyn FnMut(Time, &str) -> ControlFlow<()>,
     ) -> Coverage {
         self.flush();
@@ -238,6 +243,9 @@ impl Journal {
             }
             if next.is_some_and(|next| next.number != file.number + 1) {
                 gaps.push(Gap { from: file.written, to, cause: GapCause::Damage });
+            }
+            if file.newest.is_some_and(is_too_old) {
+                continue;
             }
             let unreadable = |_| vec![Content::Gap(Gap { from: file.begun, to, cause: GapCause::Damage })];
             for content in file.read(&keys, to).unwrap_or_else(unreadable).iter().rev() {

@@ -3,6 +3,7 @@
 //! Messages are ordered by their arrival. A node that only delivered a message reckons its arrival
 //! from the delay, so the message is found while the node that took it is away.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Instant;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::feed::Part;
 use super::journal::{Journal, Window, joined};
+use super::newest::{Newest, arrival};
 use super::query::{Query, contains};
 use super::refusal::Refusal;
 use super::scope::Sight;
@@ -98,11 +100,14 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// True if enough places are later than `time`.
+    fn has_passed(&self, time: Time) -> bool {
+        self.places.len() > self.wanted.limit && self.places.keys().next().is_some_and(|it| time < it.time)
+    }
+
     /// Reads a batch with no record after `written`. Breaks once such batches can add nothing.
     pub fn read(&mut self, written: Time, batch: &str) -> ControlFlow<()> {
-        if self.places.len() > self.wanted.limit
-            && self.places.keys().next().is_some_and(|it| written < it.time)
-        {
+        if self.has_passed(written) {
             return ControlFlow::Break(());
         }
         let customer = &self.sight.scope.customer;
@@ -149,31 +154,26 @@ impl<'a> Search<'a> {
 
     /// Returns the place that `event` gives its message, unless it says nothing of the wanted outcome.
     fn place_of(&self, record: &Record<'_>, event: &MailEvent<'_>, is_by_header: bool) -> Option<Place> {
-        let age_s = match (event, self.wanted.outcome) {
+        let is_wanted = match (event, self.wanted.outcome) {
             (MailEvent::RefusedRecipient { .. }, None | Some(Outcome::Refused)) => {
                 let name = format!("~{:08x}", crc32fast::hash(record.line.as_bytes()));
                 return Some(Place { time: Time(record.unix_ms), name });
             }
-            (MailEvent::Envelope { .. }, Some(outcome)) if is_by_header && outcome != Outcome::Refused => 0,
-            (MailEvent::Envelope { .. }, None)
-            | (MailEvent::LeftQuarantine { act: "discarded", .. }, Some(Outcome::Discarded)) => 0,
-            (MailEvent::Envelope { id, .. }, Some(Outcome::Waiting | Outcome::Quarantined))
-                if (self.is_queued)(*id) =>
-            {
-                0
+            (MailEvent::Envelope { .. }, Some(outcome)) if is_by_header && outcome != Outcome::Refused => {
+                true
             }
-            (MailEvent::Attempt { delays, .. }, None)
-            | (MailEvent::Attempt { delays, status: Status::Sent, .. }, Some(Outcome::Delivered))
-            | (MailEvent::Attempt { delays, status: Status::Bounced, .. }, Some(Outcome::Bounced)) => {
-                delays.total_s as u64
+            (MailEvent::Envelope { id, .. }, Some(Outcome::Waiting | Outcome::Quarantined)) => {
+                (self.is_queued)(*id)
             }
-            (MailEvent::OperatorAct { age_s, act: Act::Removed, .. }, Some(Outcome::Removed)) => *age_s,
-            _ => return None,
+            (MailEvent::Envelope { .. } | MailEvent::Attempt { .. }, None)
+            | (MailEvent::LeftQuarantine { act: "discarded", .. }, Some(Outcome::Discarded))
+            | (MailEvent::Attempt { status: Status::Sent, .. }, Some(Outcome::Delivered))
+            | (MailEvent::Attempt { status: Status::Bounced, .. }, Some(Outcome::Bounced))
+            | (MailEvent::OperatorAct { act: Act::Removed, .. }, Some(Outcome::Removed)) => true,
+            _ => false,
         };
-        // Whole seconds give all attempts for a message one place.
-        let time =
-            if age_s == 0 { record.unix_ms } else { (record.unix_ms / 1000).saturating_sub(age_s) * 1000 };
-        Some(Place { time: Time(time), name: event.message()?.to_string() })
+        let id = event.message().filter(|_| is_wanted)?;
+        Some(Place { time: arrival(record, event), name: id.to_string() })
     }
 }
 
@@ -186,7 +186,8 @@ impl Journal {
         is_queued: &dyn Fn(MessageId) -> bool,
         deadline: Instant,
     ) -> Listed {
-        let mut search = Search::new(sight, wanted, is_queued);
+        let search = RefCell::new(Search::new(sight, wanted, is_queued));
+        let is_too_old = |newest: Newest| search.borrow().has_passed(newest.arrival);
         let is_refused = wanted.outcome.map(|outcome| outcome == Outcome::Refused);
         let [refusals, mut coverage] = [Part::Refusals, Part::Messages].map(|part| {
             let until = match part {
@@ -195,9 +196,8 @@ impl Journal {
                 Part::Refusals => Time(wanted.before.time.0.saturating_add(WRITTEN_WITHIN_MS)),
                 Part::Messages => wanted.read_above.unwrap_or(Time(u64::MAX)),
             };
-            self.scan(part, Window { since: wanted.since, until, deadline }, &mut |time, batch| {
-                search.read(time, batch)
-            })
+            let window = Window { since: wanted.since, until, deadline };
+            self.scan(part, window, &is_too_old, &mut |time, batch| search.borrow_mut().read(time, batch))
         });
         let unread =
             |it: &Coverage| it.gaps.iter().find(|gap| gap.cause == GapCause::NotSearched).map(|gap| gap.to);
@@ -207,7 +207,7 @@ impl Journal {
         Listed {
             coverage: Coverage { gaps: joined(coverage.gaps), ..coverage },
             refusals_from: refusals.from,
-            ..search.finish(floor)
+            ..search.into_inner().finish(floor)
         }
     }
 }

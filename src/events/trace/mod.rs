@@ -11,6 +11,7 @@
 //! | `attribution`, `tally`, `tally_file` | the owners of new records; counts of their mail; those on disk |
 //! | `query`, `search`, `account` | queries; from mail events to a message's steps |
 //! | `scope`, `listing`, `refusal` | what a customer sees; a node's part of its list |
+//! | `newest` | the files that a customer's search may pass over |
 //! | `statement` | a node's answer, as it is sent and signed |
 //! | `story`, `wording` | merging one cluster's statements, and putting the result into words |
 //! | `stories`, `outline` | a receipt's stories, also across a fleet; that fleet's clusters |
@@ -28,6 +29,7 @@ mod frame;
 pub mod journal;
 pub mod listing;
 pub mod look;
+mod newest;
 pub mod outline;
 pub mod page;
 mod query;

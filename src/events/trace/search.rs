@@ -20,6 +20,7 @@ pub use super::query::Query;
 use holdfast_base::clock;
 use holdfast_base::sync::lock;
 
+use super::newest::Newest;
 use super::query::contains;
 use super::refusal::Refusal;
 use super::scope::{Sight, drop_foreign_notices};
@@ -66,14 +67,16 @@ pub struct Matching {
 
 impl Journal {
     /// Passes on the records of both parts, newest first in each, but for the batches that `may_match` rejects.
+    /// It may leave out the records of messages before `oldest`.
     fn read(
         &self,
         window: Window,
+        oldest: Option<MessageId>,
         may_match: &dyn Fn(&str) -> bool,
         each: &mut dyn FnMut(Record<'_>),
     ) -> Coverage {
         let [mut coverage, of_refusals] = Part::ALL.map(|part| {
-            self.scan(part, window, &mut |_, batch| {
+            self.scan(part, window, &|newest: Newest| newest.id < oldest, &mut |_, batch| {
                 if may_match(batch) {
                     Record::last_first(batch).filter(|it| it.unix_ms >= window.since.0).for_each(&mut *each);
                 }
@@ -88,7 +91,7 @@ impl Journal {
     pub fn find(&self, query: &Query, since: Time, limit: usize) -> Matching {
         let window = Window { since, until: Time(u64::MAX), deadline: clock::after(SEARCH_TIMEOUT) };
         let (_searching, mut ids, mut refusals) = (lock(&self.searching), BTreeSet::new(), BTreeSet::new());
-        let coverage = self.read(window, &|batch| query.may_match(batch), &mut |record| {
+        let coverage = self.read(window, None, &|batch| query.may_match(batch), &mut |record| {
             let kind = record.kind();
             let is_id = matches!(query, Query::Id(_));
             let may_name = kind.names_recipients()
@@ -110,7 +113,7 @@ impl Journal {
     pub fn envelopes_and_attempts(&self, since: Time, each: &mut dyn FnMut(Time, MailEvent<'_>)) -> Coverage {
         let window = Window { since, until: Time(u64::MAX), deadline: clock::after(SEARCH_TIMEOUT) };
         let _searching = lock(&self.searching);
-        self.read(window, &|_| true, &mut |record| {
+        self.read(window, None, &|_| true, &mut |record| {
             if matches!(record.kind(), Kind::Envelope | Kind::Attempt)
                 && let Some(event) = record.event()
             {
@@ -153,7 +156,9 @@ impl Journal {
             |batch: &str| ids.len() > PREFILTER_IDS_MAX || words.iter().any(|id| contains(batch, id));
         let mut bytes = 0;
         let bytes_max = sight.map_or(ANSWER_BYTES_MAX, |_| CUSTOMER_BYTES_MAX);
-        let coverage = self.read(window, &may_match, &mut |record| {
+        // An operator also learns of damage in the files that cannot have these messages.
+        let oldest = sight.and(ids.first().copied());
+        let coverage = self.read(window, oldest, &may_match, &mut |record| {
             // Ids sort as their words do.
             let is_asked =
                 record.id().is_some_and(|id| words.binary_search_by(|word| (**word).cmp(id)).is_ok());

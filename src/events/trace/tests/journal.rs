@@ -10,9 +10,12 @@ use holdfast_core::queue::MessageId;
 use holdfast_storage::Keyring;
 
 use crate::mail_event::{Lines, Record};
+use crate::trace::attribution::Ownership;
 use crate::trace::files::Files;
 use crate::trace::frame::{Codec, Content};
 use crate::trace::journal::Journal;
+use crate::trace::listing::{Place, Wanted};
+use crate::trace::scope::{Scope, Sight};
 use crate::trace::search::{Matching, Query};
 use crate::trace::statement::{Gap, GapCause, Step, Time};
 
@@ -26,11 +29,15 @@ fn open(dir: &Path, keys: &[u8]) -> Journal {
 
 /// Journals the event that older versions word as `text`.
 fn log(journal: &Journal, id: u128, text: &str) {
+    log_at(journal, clock::wall().into(), id, text);
+}
+
+fn log_at(journal: &Journal, time: Time, id: u128, text: &str) {
     let line = format!("{}: {text}", MessageId(id));
     let mut lines = Lines::default();
     lines
         .push(&Record { unix_ms: 0, line: &line, layout: None, owners: Default::default() }.event().unwrap());
-    journal.feed().add(clock::wall().into(), lines.iter());
+    journal.feed().add(time, lines.iter());
 }
 
 fn receive(journal: &Journal, id: u128) {
@@ -262,4 +269,68 @@ fn no_frame_ends_between_a_line_and_its_layout() {
     let frames = files.list[0].read(&files.keys, Time(3)).unwrap();
     let is_whole = |frame: &Content| matches!(frame, Content::Records(_, batch) if batch.ends_with("=S\n"));
     assert!(frames.len() > 1 && frames.iter().all(is_whole));
+}
+
+/// One customer owns all domains.
+struct Clinic;
+
+impl Ownership for Clinic {
+    fn begin_batch(&mut self) -> bool {
+        true
+    }
+
+    fn owner(&self, _domain: &str) -> Option<String> {
+        Some("clinic".into())
+    }
+
+    fn may_save_counts(&self) -> bool {
+        false
+    }
+}
+
+/// A damaged file shows whether a search has read it.
+#[test]
+fn a_customers_newest_mail_is_found_without_reading_the_deliveries_of_a_backlog() {
+    const COUNT: u64 = 1500;
+    let dir = tempfile::tempdir().unwrap();
+    let retention = TraceSection { max_bytes: Size(1 << 20), ..TraceSection::default() };
+    let open = || Journal::open(dir.path(), keyring(&[]), retention.clone(), 0);
+    let journal = open();
+    journal.set_ownership(Box::new(Clinic));
+    let now = Time::from(clock::wall());
+    let age_s = |id: u64| COUNT + 10 - id;
+    for id in 1..=COUNT {
+        let arrival = Time(now.0 - 1000 * age_s(id));
+        log_at(&journal, arrival, id.into(), "envelope, helo=<h>, tls=none, to=<inbox@a.example>");
+    }
+    journal.flush();
+    for id in 1..=COUNT {
+        let delays = format!("delay={0}, delays={0}/0/0/0", age_s(id));
+        let relay = "relay=mx.a.example[192.0.2.1]:25";
+        let text = format!("to=<inbox@a.example>, {relay}, {delays}, dsn=2.0.0, status=sent (250 Ok)");
+        log_at(&journal, now, id.into(), &text);
+        if id % 50 == 0 {
+            journal.flush();
+        }
+    }
+    let scope = Scope { customer: "clinic".into(), ..Scope::default() };
+    let sight = Sight { scope: &scope, mailbox_of: &|_| None };
+    let before = Place { time: Time(u64::MAX), name: String::new() };
+    let wanted = Wanted { before, limit: 20, ..Wanted::default() };
+    let search = |journal: &Journal| {
+        let deadline = clock::after(Duration::from_secs(600));
+        let listed = journal.list(sight, &wanted, &|_| false, deadline);
+        let ids = listed.places.iter().filter_map(|(place, _)| MessageId::parse(&place.name)).collect();
+        let (accounts, coverage) = journal.accounts_within(sight, &ids, Time(0), deadline);
+        assert_eq!(ids.last(), Some(&MessageId(COUNT.into())));
+        ((listed.places, accounts), [listed.coverage.gaps.len(), coverage.gaps.len()])
+    };
+    let (found, _) = search(&journal);
+
+    let mut files = paths(dir.path());
+    files.retain(|path| path.extension().is_some_and(|it| it == "journal"));
+    std::fs::write(&files[files.len() - 3], "damaged").unwrap();
+    assert_eq!(search(&journal), (found.clone(), [0, 0]));
+    journal.close();
+    assert_eq!(search(&open()), (found, [1, 1]), "a new start reads all files, and finds the same");
 }
