@@ -61,9 +61,12 @@ struct Lane {
     state: watch::Sender<LaneState>,
 }
 
-/// What the lanes of one request know of each other.
+/// One request, and what its lanes know of each other.
 #[derive(Default)]
 struct Race {
+    request: Bytes,
+    /// The message, if it is accepted. The request is withdrawn if that is settled first.
+    accepted: Option<MessageId>,
     /// True if the request has a whole message. Only such requests tell the usual time of a copy.
     is_whole: bool,
     is_answered: AtomicBool,
@@ -126,7 +129,8 @@ impl FirstCopy {
             (!has_gap).then(|| (lane.clone(), Some(piece)))
         };
         let lanes = self.lanes.iter().filter_map(begin).collect();
-        self.race(lanes, (Request::Piece { id, seq }.encode(bytes), false), None, deadline).await.is_some()
+        let race = Race { request: Request::Piece { id, seq }.encode(bytes), ..Race::default() };
+        self.run(race, lanes, deadline).await.is_some()
     }
 
     /// Sends the placed message. Returns the name of the first keeper that has placed it too, or
@@ -138,7 +142,7 @@ impl FirstCopy {
         pieces: Vec<PieceRef>,
         deadline: Instant,
     ) -> Option<String> {
-        let id = row.id;
+        let accepted = Some(row.id);
         let is_whole = pieces.is_empty();
         let request = Request::Copy { row: Box::new(row), notices: Vec::new(), pieces }.encode(body);
         let mut lanes = self.lanes.clone();
@@ -148,31 +152,29 @@ impl FirstCopy {
             lanes = FirstCopy::new(self.context.clone()).lanes;
         }
         let lanes = lanes.iter().map(|lane| (lane.clone(), None)).collect();
-        Some(match self.race(lanes, (request, is_whole), Some(id), deadline).await? {
+        let race = Race { request, accepted, is_whole, ..Race::default() };
+        Some(match self.run(race, lanes, deadline).await? {
             Covered::By(keeper) => self.context.name_of(keeper),
             Covered::Settled => COPIES_NOT_NEEDED.into(),
         })
     }
 
-    /// Sends `request` on `lanes`, in a task that outlives the first answer. It is withdrawn if
-    /// the message `accepted` is settled first.
-    async fn race(
+    /// Runs `race` on `lanes`, in a task that outlives the first answer.
+    async fn run(
         &self,
+        race: Race,
         lanes: Vec<(Lane, Option<PieceUnderWay>)>,
-        (request, is_whole): (Bytes, bool),
-        accepted: Option<MessageId>,
         deadline: Instant,
     ) -> Option<Covered> {
         let (tell, told) = oneshot::channel();
         let context = self.context.clone();
         tokio::spawn(async move {
-            let race = Race { is_whole, ..Race::default() };
             let faster =
-                faster_keeper(&context, lanes.iter().map(|(lane, _)| lane.keeper)).filter(|_| is_whole);
+                faster_keeper(&context, lanes.iter().map(|(lane, _)| lane.keeper)).filter(|_| race.is_whole);
             let send = |(lane, piece): (Lane, _)| {
                 let delay =
                     faster.filter(|(keeper, _)| *keeper != lane.keeper).map(|(_, head_start)| head_start);
-                send(&context, (lane, delay), piece, request.clone(), &race)
+                send(&context, &race, lane, piece, delay)
             };
             let mut sends: FuturesUnordered<_> = lanes.into_iter().map(send).collect();
             let first = async {
@@ -183,10 +185,10 @@ impl FirstCopy {
                 }
             };
             let began = clock::now();
-            let number = lock(&context.copy_backlog).begin(request.len() as u64, began);
+            let number = lock(&context.copy_backlog).begin(race.request.len() as u64, began);
             let covered = tokio::select! {
                 covered = first => covered,
-                () = settled(&context, accepted) => Some(Covered::Settled),
+                () = settled(&context, race.accepted) => Some(Covered::Settled),
                 () = tokio::time::sleep_until(deadline.into()) => None,
             };
             let is_copied = matches!(covered, Some(Covered::By(_)));
@@ -202,7 +204,7 @@ impl FirstCopy {
             race.is_answered.store(true, Ordering::Relaxed);
             race.has_news.send_replace(true);
             if let Ok(_memory) =
-                context.straggler_kib.try_acquire_many(request.len().div_ceil(1024) as u32 + 4)
+                context.straggler_kib.try_acquire_many(race.request.len().div_ceil(1024) as u32 + 4)
             {
                 tokio::time::timeout(CALL_TIMEOUT, sends.count()).await.ok();
             }
@@ -242,11 +244,12 @@ async fn settled(context: &FleetContext, id: Option<MessageId>) {
 /// Repeats a request until it is stored, refused, or answered by the other keeper, whose head start is `delay`.
 async fn send(
     context: &FleetContext,
-    (lane, delay): (Lane, Option<Duration>),
-    piece: Option<PieceUnderWay>,
-    request: Bytes,
     race: &Race,
+    lane: Lane,
+    piece: Option<PieceUnderWay>,
+    delay: Option<Duration>,
 ) -> Option<Covered> {
+    let request = &race.request;
     if let Some(delay) = delay {
         tokio::time::timeout(delay, race.has_news.subscribe().wait_for(|has_news| *has_news)).await.ok();
         if race.is_answered.load(Ordering::Relaxed) {
@@ -271,7 +274,7 @@ async fn send(
         match answer {
             _ if race.is_answered.load(Ordering::Relaxed) => return None,
             Ok(Answer::Verdict(Verdict::LacksContent)) => {
-                if needs_no_copy(context, (lane.keeper, attempt), &request).await {
+                if needs_no_copy(context, (lane.keeper, attempt), request).await {
                     return Some(Covered::Settled);
                 }
                 // The leader sends a copy that stays missing, and then this request succeeds.
