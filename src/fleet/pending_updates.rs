@@ -34,12 +34,53 @@ pub(super) struct PendingUpdate {
     pub(super) settled: Option<Fingerprint>,
 }
 
+impl PendingUpdate {
+    fn first_copy(now: Instant) -> PendingUpdate {
+        PendingUpdate {
+            since: now,
+            due: Some(now + FIRST_COPY_WAIT),
+            renewed: None,
+            result_at: None,
+            is_first_copy: true,
+            lacks_content: false,
+            settled: None,
+        }
+    }
+
+    fn owe(&mut self, settled: Option<Fingerprint>, now: Instant) {
+        self.is_first_copy = false;
+        self.settled = settled.or(self.settled);
+        self.lacks_content &= settled.is_none();
+        match &mut self.due {
+            Some(due) => *due = now,
+            None => drop(self.renewed.get_or_insert(now)),
+        }
+    }
+
+    /// Returns its time in each of [`PendingUpdates::orders`].
+    fn times(&self) -> [Option<Instant>; ORDERS] {
+        let mut times = [None; ORDERS];
+        times[BY_SINCE] = Some(self.since);
+        times[BY_RESULT] = self.result_at;
+        times[by_due(self.lacks_content)] = self.due;
+        times
+    }
+}
+
+const BY_SINCE: usize = 0;
+const BY_RESULT: usize = 1;
+const ORDERS: usize = 4;
+
+fn by_due(lacks_content: bool) -> usize {
+    2 + usize::from(lacks_content)
+}
+
 /// The pending updates to one keeper.
 #[derive(Default)]
 pub(super) struct PendingUpdates {
     all: BTreeMap<MessageId, PendingUpdate>,
-    /// The pending updates that have a `result_at`, by that time.
-    results: BTreeSet<(Instant, MessageId)>,
+    /// The same by each of their times, because a backlog is asked for its next work many times a second.
+    orders: [BTreeSet<(Instant, MessageId)>; ORDERS],
     /// The keeper's feed for which the pending updates hold. A new leader there, or a restored one, has another.
     feed: Option<u64>,
     /// Rises whenever all rows must be compared again.
@@ -49,86 +90,91 @@ pub(super) struct PendingUpdates {
 }
 
 impl PendingUpdates {
-    fn entry(&mut self, id: MessageId, now: Instant) -> &mut PendingUpdate {
+    /// Stores or removes the pending update of `id`. All changes pass here, which keeps `orders` current.
+    fn set(&mut self, id: MessageId, update: Option<PendingUpdate>) {
+        let before = match update {
+            Some(update) => self.all.insert(id, update),
+            None => self.all.remove(&id),
+        };
+        let [old, new] = [before, update].map(|it| it.map(|it| it.times()).unwrap_or_default());
+        for ((order, old), new) in self.orders.iter_mut().zip(old).zip(new) {
+            if old != new {
+                old.inspect(|at| _ = order.remove(&(*at, id)));
+                order.extend(new.map(|at| (at, id)));
+            }
+        }
+    }
+
+    /// Returns the pending update of `id` or a new one, and makes room for that.
+    fn get_or_new(&mut self, id: MessageId, now: Instant) -> PendingUpdate {
         if self.all.len() >= PENDING_MAX {
             self.all.clear();
-            self.results.clear();
+            self.orders = Default::default();
             self.compare_again();
         }
-        self.all.entry(id).or_insert(PendingUpdate {
-            since: now,
-            due: Some(now + FIRST_COPY_WAIT),
-            renewed: None,
-            result_at: None,
-            is_first_copy: true,
-            lacks_content: false,
-            settled: None,
-        })
+        self.all.get(&id).copied().unwrap_or_else(|| PendingUpdate::first_copy(now))
+    }
+
+    fn get_taken(&self, id: MessageId) -> Option<PendingUpdate> {
+        self.all.get(&id).copied().filter(|update| update.due.is_none())
+    }
+
+    fn earliest(&self, order: usize) -> Option<Instant> {
+        self.orders[order].first().map(|(at, _)| *at)
     }
 
     /// Notes a message whose receiving node may send the copy.
     pub(super) fn expect_copy(&mut self, id: MessageId, now: Instant) {
-        self.entry(id, now);
+        let update = self.get_or_new(id, now);
+        self.set(id, Some(update));
     }
 
     /// Notes that the keeper has the message as it was accepted.
     pub(super) fn copy_seen(&mut self, id: MessageId) {
         if self.all.get(&id).is_some_and(|update| update.is_first_copy) {
-            self.all.remove(&id);
+            self.set(id, None);
         }
     }
 
     /// Notes a change of a message, or its settlement.
     pub(super) fn owe(&mut self, id: MessageId, settled: Option<Fingerprint>, now: Instant) {
-        let update = self.entry(id, now);
-        update.is_first_copy = false;
-        update.settled = settled.or(update.settled);
-        update.lacks_content &= settled.is_none();
-        match &mut update.due {
-            Some(due) => *due = now,
-            None => drop(update.renewed.get_or_insert(now)),
-        }
+        let mut update = self.get_or_new(id, now);
+        update.owe(settled, now);
+        self.set(id, Some(update));
     }
 
     /// Notes the settlement of a message, or of some of its recipients.
     pub(super) fn owe_result(&mut self, id: MessageId, settled: Option<Fingerprint>, now: Instant) {
+        let mut update = self.get_or_new(id, now);
         // A keeper cannot repeat a message that it lacks.
-        let counts =
-            self.all.get(&id).is_none_or(|update| !update.lacks_content && update.result_at.is_none());
-        self.owe(id, settled, now);
-        if counts {
-            self.set_result_at(id, Some(now));
+        if !update.lacks_content {
+            update.result_at.get_or_insert(now);
         }
+        update.owe(settled, now);
+        self.set(id, Some(update));
     }
 
     /// Notes that the keeper has answered to a taken pending update, if only with a refusal.
     pub(super) fn answered(&mut self, id: MessageId) {
-        if let Some(update) = self.all.get(&id).filter(|update| update.due.is_none()) {
-            self.set_result_at(id, update.result_at.and(update.renewed));
-        }
-    }
-
-    fn set_result_at(&mut self, id: MessageId, at: Option<Instant>) {
-        let Some(update) = self.all.get_mut(&id) else { return };
-        if let Some(before) = std::mem::replace(&mut update.result_at, at) {
-            self.results.remove(&(before, id));
-        }
-        self.results.extend(at.map(|at| (at, id)));
+        let Some(mut update) = self.get_taken(id) else { return };
+        update.result_at = update.result_at.and(update.renewed);
+        self.set(id, Some(update));
     }
 
     /// Returns the time of the oldest result to which the keeper has not answered.
     pub(super) fn unconfirmed_since(&self) -> Option<Instant> {
-        self.results.first().map(|(at, _)| *at)
+        self.earliest(BY_RESULT)
     }
 
     /// Notes that the keeper lacks a message.
     pub(super) fn owe_content(&mut self, id: MessageId, now: Instant) {
-        let update = self.entry(id, now);
+        let mut update = self.get_or_new(id, now);
         if !update.lacks_content && update.settled.is_none() {
             update.lacks_content = true;
             update.is_first_copy = false;
             update.due = update.due.map(|_| now);
-            self.set_result_at(id, None);
+            update.result_at = None;
+            self.set(id, Some(update));
         }
     }
 
@@ -139,41 +185,42 @@ impl PendingUpdates {
         max: usize,
         now: Instant,
     ) -> Vec<(MessageId, PendingUpdate)> {
-        let take_if_due = |id: MessageId, update: &mut PendingUpdate| {
-            let is_due = update.lacks_content == with_content && update.due.is_some_and(|due| due <= now);
-            is_due.then(|| {
-                update.due = None;
-                update.renewed = None;
-                (id, *update)
-            })
+        let is_due = |id: &MessageId| self.all[id].due.is_some_and(|due| due <= now);
+        let results = self.orders[BY_RESULT].iter().take_while(|_| !with_content).map(|(_, id)| *id);
+        let others = self.orders[by_due(with_content)].iter().map(|(_, id)| *id).take_while(is_due);
+        let others = others.filter(|id| self.all[id].result_at.is_none());
+        let ids = Vec::from_iter(results.filter(is_due).chain(others).take(max));
+        let take = |id| {
+            let update = PendingUpdate { due: None, renewed: None, ..self.all[&id] };
+            self.set(id, Some(update));
+            (id, update)
         };
-        let results = self.results.iter().take(if with_content { 0 } else { usize::MAX });
-        let mut taken =
-            Vec::from_iter(results.filter_map(|(_, id)| take_if_due(*id, self.all.get_mut(id)?)).take(max));
-        let room = max - taken.len();
-        taken.extend(self.all.iter_mut().filter_map(|(id, update)| take_if_due(*id, update)).take(room));
-        taken
+        ids.into_iter().map(take).collect()
     }
 
     /// Ends a taken pending update, unless the message has changed meanwhile.
     pub(super) fn paid(&mut self, id: MessageId) {
-        self.answered(id);
-        let Some(update) = self.all.get_mut(&id).filter(|update| update.due.is_none()) else { return };
-        match update.renewed.take() {
-            Some(at) => (update.since, update.due, update.lacks_content) = (at, Some(at), false),
-            None => drop(self.all.remove(&id)),
-        }
+        let Some(update) = self.get_taken(id) else { return };
+        let next = update.renewed.map(|at| PendingUpdate {
+            since: at,
+            due: Some(at),
+            renewed: None,
+            result_at: update.result_at.and(Some(at)),
+            lacks_content: false,
+            ..update
+        });
+        self.set(id, next);
     }
 
     /// Returns a taken pending update, to be sent at `due`.
     pub(super) fn put_off(&mut self, id: MessageId, due: Instant, lacks_content: bool) {
-        if let Some(update) = self.all.get_mut(&id) {
-            update.lacks_content = lacks_content && update.settled.is_none();
-            update.due = update.renewed.take().filter(|_| update.settled.is_some()).or(Some(due));
-            if update.lacks_content {
-                self.set_result_at(id, None);
-            }
+        let Some(mut update) = self.all.get(&id).copied() else { return };
+        update.lacks_content = lacks_content && update.settled.is_none();
+        update.due = update.renewed.take().filter(|_| update.settled.is_some()).or(Some(due));
+        if update.lacks_content {
+            update.result_at = None;
         }
+        self.set(id, Some(update));
     }
 
     pub(super) fn len(&self) -> usize {
@@ -209,7 +256,7 @@ impl PendingUpdates {
 
     /// True if the keeper has confirmed every change up to `time`.
     pub(super) fn are_paid_until(&self, time: Instant) -> bool {
-        self.is_compared && self.all.values().all(|update| update.since > time)
+        self.is_compared && self.earliest(BY_SINCE).is_none_or(|since| since > time)
     }
 
     /// Returns the messages that the keeper may lack.
@@ -228,7 +275,7 @@ impl PendingUpdates {
     }
 
     pub(super) fn progress(&self, now: Instant) -> KeeperProgress {
-        let oldest = self.all.values().map(|update| update.since).min().unwrap_or(now);
+        let oldest = self.earliest(BY_SINCE).unwrap_or(now);
         let behind_ms = now.saturating_duration_since(oldest).as_millis() as u64;
         KeeperProgress { owed: self.all.len() as u64, behind_ms: self.is_compared.then_some(behind_ms) }
     }
@@ -255,6 +302,38 @@ mod tests {
             pending_updates
         });
         assert_eq!(uncopied(&[&first, &second], now + FIRST_COPY_WAIT), Some(1));
+    }
+
+    #[test]
+    fn any_steps_keep_the_orders_current_and_take_all_that_is_due() {
+        let mut updates = PendingUpdates::default();
+        let mut now = holdfast_base::clock::now();
+        for step in 0..20_000_u32 {
+            let [kind, id, flag, ms] = crc32fast::hash(format!("step {step}").as_bytes()).to_le_bytes();
+            let id = MessageId(u128::from(id % 8));
+            let flag = flag % 2 == 0;
+            now += Duration::from_millis(ms.into());
+            match kind % 9 {
+                0 => updates.expect_copy(id, now),
+                1 => updates.copy_seen(id),
+                2 => updates.owe(id, None, now),
+                3 => updates.owe_result(id, None, now),
+                4 => updates.owe_content(id, now),
+                5 => updates.answered(id),
+                6 => updates.paid(id),
+                7 => updates.put_off(id, now + Duration::from_secs(1), flag),
+                _ => {
+                    let is_due =
+                        |it: &&PendingUpdate| it.lacks_content == flag && it.due.is_some_and(|at| at <= now);
+                    let due = updates.all.values().filter(is_due).count();
+                    assert_eq!(updates.take(flag, usize::MAX, now).len(), due, "step {step}");
+                }
+            }
+            for (order, kept) in updates.orders.iter().enumerate() {
+                let times = updates.all.iter().filter_map(|(id, it)| Some((it.times()[order]?, *id)));
+                assert_eq!(*kept, times.collect(), "step {step}");
+            }
+        }
     }
 
     #[test]

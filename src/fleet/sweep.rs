@@ -9,12 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use holdfast_base::background::{IDLE_PAUSE, Topic};
 use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_cluster::Fence;
 use holdfast_core::queue::fleet::{ClusterState, Custody, Fingerprint, FleetCommand, FleetTable, Update};
 use holdfast_core::queue::{Message, MessageId, Page, Queue};
+use tokio::sync::Mutex;
 
 use super::context::FleetContext;
 use super::corrections::Witnesses;
@@ -23,6 +26,9 @@ use super::leader_state::{LeaderState, nonce};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Rows of one page, and so of one command at most.
 const PAGE_ROWS: usize = 1000;
+/// Pages that are worked on at once. Each waits for the disk, the witness and a commit, and at every
+/// step behind the deliveries of earlier pages.
+const PAGES_IN_FLIGHT_MAX: usize = 4;
 
 /// Reads a page of one kind of rows.
 type Pages = fn(&Queue, Option<MessageId>, usize) -> Page;
@@ -105,24 +111,44 @@ fn awaits_heir(context: &FleetContext) -> bool {
 
 /// Walks until the rows end, the work is done, or a commit fails.
 async fn walk(context: &FleetContext, leader_state: &LeaderState, work: Work, pages: Pages) -> Option<()> {
+    // One page at a time asks them. More could time out on a narrow link, which costs duplicates.
+    let witnesses = Mutex::new(Witnesses::new(context));
+    let mut under_way = FuturesUnordered::new();
     let mut after = None;
-    let mut witnesses = Witnesses::new(context);
     loop {
         let page = {
-            let queue = Some(lock(&context.queue)).filter(|queue| work.is_due(queue))?;
-            pages(&queue, after, PAGE_ROWS)
+            let queue = lock(&context.queue);
+            work.is_due(&queue).then(|| pages(&queue, after, PAGE_ROWS))
         };
-        after = Some(page.last?);
-        let mut rows = holdfast_cluster::blocking(|| page.read()).await.ok()?;
-        context.view(|fleet| rows.retain(|row| work.selects(fleet, row.custody())));
-        if work == Work::Adopt {
-            if awaits_heir(context) {
-                return None;
-            }
-            witnesses.correct(context, leader_state, &mut rows).await.ok()?;
-        }
-        if !rows.is_empty() {
-            context.commit(work.command(&rows), Fence::Term(leader_state.term)).await.ok()?;
+        let Some(page) = page.filter(|page| page.last.is_some()) else { break };
+        after = page.last;
+        under_way.push(do_page(context, leader_state, &witnesses, work, page));
+        if under_way.len() == PAGES_IN_FLIGHT_MAX {
+            under_way.next().await.flatten()?;
         }
     }
+    under_way.all(async |done| done.is_some()).await.then_some(())
+}
+
+/// Does `work` for the rows of one page. Returns `None` if the walk must end.
+async fn do_page(
+    context: &FleetContext,
+    leader_state: &LeaderState,
+    witnesses: &Mutex<Witnesses>,
+    work: Work,
+    page: Page,
+) -> Option<()> {
+    let mut rows = holdfast_cluster::blocking(|| page.read()).await.ok()?;
+    context.view(|fleet| rows.retain(|row| work.selects(fleet, row.custody())));
+    if work == Work::Adopt {
+        let mut witnesses = witnesses.lock().await;
+        if awaits_heir(context) {
+            return None;
+        }
+        witnesses.correct(context, leader_state, &mut rows).await.ok()?;
+    }
+    if !rows.is_empty() {
+        context.commit(work.command(&rows), Fence::Term(leader_state.term)).await.ok()?;
+    }
+    Some(())
 }
