@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use holdfast_control::admin::calls::Item;
+use holdfast_control::admin::client::RequestFailed;
 use holdfast_control::admin::fleet::{
     CloseCluster, DrainCluster, OpenCluster, RemoveCluster, ShowFleet, TakeOver,
 };
@@ -180,8 +181,15 @@ pub(super) fn take_over(
             Err(error) => results.push((name, Err(error))),
         }
     }
-    let take_over =
-        |(name, at): &(&String, Access)| ask(at, TakeOver { name: (*name).clone(), force, dry_run });
+    let advise = |error: anyhow::Error| match error.downcast_ref::<RequestFailed>() {
+        Some(failed) if failed.0.unknown => {
+            error.context("the takeover may be going on; run the command again")
+        }
+        _ => error,
+    };
+    let take_over = |(name, at): &(&String, Access)| {
+        ask(at, TakeOver { name: (*name).clone(), force, dry_run }).map_err(advise)
+    };
     results.extend(in_parallel(&keepers, take_over).into_iter().map(|((name, _), result)| (*name, result)));
     choice.show(given, results, text::taken_over)
 }

@@ -136,10 +136,9 @@ impl Fleet {
         lock(&self.0.peers).get(&cluster)?.failure.clone()
     }
 
-    /// True if a node of `cluster` has lately called this one.
+    /// True if a node of `cluster` has lately called this one, and well after its last answer.
     pub fn is_called_by(&self, cluster: ClusterNumber) -> bool {
-        let called_at = lock(&self.0.peers).get(&cluster).and_then(|peer| peer.called_at);
-        called_at.is_some_and(|at| clock::now() < at + AWAY_AFTER)
+        lock(&self.0.peers).get(&cluster).is_some_and(|peer| peer.still_calls(clock::now()))
     }
 
     /// True if the other datacenters say that they cannot call this node.

@@ -83,6 +83,12 @@ impl Peer {
         !refuses && now < self.usable_at + AWAY_AFTER
     }
 
+    /// True if it calls, although it has stopped answering. A dead cluster's last call and last
+    /// answer lie within one poll.
+    pub(super) fn still_calls(&self, now: Instant) -> bool {
+        self.called_at.is_some_and(|at| now < at + AWAY_AFTER && at > self.led_at + AWAY_AFTER / 2)
+    }
+
     /// Returns the usual time of a copy, unless the last one failed or was long ago.
     pub(super) fn copy_time(&self, now: Instant) -> Option<Duration> {
         self.copy_time.filter(|(_, at)| now < *at + COPY_TIME_KEPT_FOR).map(|(usual, _)| usual)
@@ -122,6 +128,17 @@ mod tests {
         assert_eq!([now, now + COPY_TIME_KEPT_FOR].map(|at| peer.copy_time(at)), [Some(ms(10)), None]);
         peer.note_copy(None, now);
         assert_eq!(peer.copy_time(now), None);
+    }
+
+    #[test]
+    fn a_dead_clusters_last_call_is_no_sign_of_life() {
+        let now = holdfast_base::clock::now();
+        let at = |seconds| now + Duration::from_secs(seconds);
+        let mut peer = Peer::new(now);
+        peer.called_at = Some(at(1));
+        assert!(!(1..10).any(|seconds| peer.still_calls(at(seconds))));
+        peer.called_at = Some(at(4));
+        assert!(peer.still_calls(at(5)) && !peer.still_calls(at(9)));
     }
 
     #[test]
