@@ -40,6 +40,9 @@ pub struct Wanted {
     pub query: String,
     /// The only outcome.
     pub outcome: Option<Outcome>,
+    /// True if only mail from the customer is wanted. Earlier versions ignore it.
+    #[serde(default)]
+    pub only_outgoing: bool,
     /// The oldest time.
     pub since: Time,
     /// The place below which the part begins.
@@ -122,6 +125,11 @@ impl<'a> Search<'a> {
 
     /// Reads records of one message that were written together, or one refusal.
     fn read_run(&mut self, run: &[Record<'_>]) {
+        let may_be_outgoing =
+            |it: &Record<'_>| it.owners.sender().is_some() || it.kind() == Kind::RefusedRecipient;
+        if self.wanted.only_outgoing && !run.iter().any(may_be_outgoing) {
+            return;
+        }
         let may_name = |it: &&Record<'_>| {
             it.kind().names_recipients()
                 || self.query.is_some()

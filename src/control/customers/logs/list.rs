@@ -199,8 +199,15 @@ impl LogQuery {
         let limit =
             limit.ok_or_else(|| ServiceError::invalid("limit", format!("Choose 1 to {LIMIT_MAX}.")))?;
         let before = Place { time: end.unwrap_or(END_OF_TIME), name: String::new() };
-        let mut wanted =
-            Wanted { query: query.into(), outcome: outcome.transpose()?, since, before, ..Wanted::default() };
+        let only_outgoing = self.direction == Some(Direction::Outgoing);
+        let mut wanted = Wanted {
+            query: query.into(),
+            outcome: outcome.transpose()?,
+            only_outgoing,
+            since,
+            before,
+            ..Wanted::default()
+        };
         if let Some(after) = &self.after {
             let cursor = BASE64URL_NOPAD
                 .decode(after.as_bytes())

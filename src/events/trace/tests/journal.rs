@@ -326,6 +326,9 @@ fn a_customers_newest_mail_is_found_without_reading_the_deliveries_of_a_backlog(
         ((listed.places, accounts), [listed.coverage.gaps.len(), coverage.gaps.len()])
     };
     let (found, _) = search(&journal);
+    let outgoing = Wanted { only_outgoing: true, ..wanted.clone() };
+    let listed = journal.list(sight, &outgoing, &|_| false, clock::after(Duration::from_secs(600)));
+    assert_eq!((listed.places.len(), listed.floor), (0, None), "incoming mail costs its search no round");
 
     let mut files = paths(dir.path());
     files.retain(|path| path.extension().is_some_and(|it| it == "journal"));
