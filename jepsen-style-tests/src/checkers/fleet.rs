@@ -2,10 +2,10 @@
 //!
 //! | fault | hand-offs of the struck datacenter that may be repeated |
 //! | --- | --- |
-//! | `cut-link`, `fill-datacenter`, `drain`, `remove-cell` | none |
+//! | `cut-link`, `fill-datacenter`, `drain`, `remove-cell`, `slow-quorum` | none |
 //! | `isolate-datacenter` | those of one second, until the lease has run out |
 //! | `kill-a-leader` | two on each connection |
-//! | `freeze-datacenter`, `restore`, `recover` | all until it is mended |
+//! | `freeze-datacenter`, `flap-a-leader`, `restore`, `recover` | all until it is mended |
 //! | any other | those around its beginning |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -122,9 +122,9 @@ fn heirs(history: &History) -> BTreeMap<&str, BTreeSet<usize>> {
 /// The times of the hand-offs that a fault may repeat.
 fn repeatable(window: &Window) -> Option<RangeInclusive<u64>> {
     let until = match window.fault.nemesis.as_str() {
-        "cut-link" | "fill-datacenter" | "drain" | "remove-cell" => return None,
+        "cut-link" | "fill-datacenter" | "drain" | "remove-cell" | "slow-quorum" => return None,
         "isolate-datacenter" => window.from + LEASE + UNHEARD,
-        "freeze-datacenter" | "restore" | "recover" => window.to,
+        "freeze-datacenter" | "flap-a-leader" | "restore" | "recover" => window.to,
         _ => window.from + UNHEARD,
     };
     Some(window.from.saturating_sub(UNHEARD)..=until)

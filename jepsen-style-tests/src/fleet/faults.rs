@@ -8,6 +8,8 @@ use crate::run::nemesis::{fill, filler};
 
 /// The reserve in the node files of tests, and one that no disk has.
 const RESERVES: [&str; 2] = ["reserve_bytes = \"16MiB\"", "reserve_bytes = \"1000000GiB\""];
+/// The head of that section, and the same with a slow disk.
+const STORAGE: [&str; 2] = ["[storage]\n", "[storage]\nsync_delay = \"1s\"\n"];
 
 impl Fleet {
     /// What `from` sends to `to` does not arrive, and nobody is told.
@@ -55,10 +57,28 @@ impl Fleet {
                 continue;
             }
             let [old, new] = if fills { RESERVES } else { [RESERVES[1], RESERVES[0]] };
-            let text = std::fs::read_to_string(nodes.config(id)).expect("a node file");
-            std::fs::write(nodes.config(id), text.replace(old, new)).expect("it is ours");
-            self.restart_node(name, id);
+            self.restart_with(name, id, old, new);
         }
+    }
+
+    /// Restarts a node with a disk that takes a second to sync, or with its own again.
+    pub fn slow_disk(&mut self, name: &str, id: u64, slows: bool) {
+        let [old, new] = if slows { STORAGE } else { [STORAGE[1], STORAGE[0]] };
+        self.restart_with(name, id, old, new);
+    }
+
+    /// True if `status --check` fails in a datacenter, and says `words`.
+    pub fn has_problem(&self, name: &str, words: &str) -> bool {
+        let output = self.ask(name, "status --check");
+        !output.status.success() && String::from_utf8_lossy(&output.stdout).contains(words)
+    }
+
+    /// Restarts a node with one piece of its node file replaced.
+    fn restart_with(&mut self, name: &str, id: u64, old: &str, new: &str) {
+        let file = self.nodes(name).config(id);
+        let text = std::fs::read_to_string(&file).expect("a node file");
+        std::fs::write(file, text.replace(old, new)).expect("it is ours");
+        self.restart_node(name, id);
     }
 
     /// Stops a node by SIGTERM, starts it, and waits until its cluster has a leader.

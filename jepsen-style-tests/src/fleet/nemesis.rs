@@ -35,6 +35,12 @@ pub const ALL: [Nemesis; 12] = [
     new("drain", "it hands its mail over, and is opened again", drain),
 ];
 
+/// Those in which a part half works.
+pub const PARTIAL: [Nemesis; 2] = [
+    new("slow-quorum", "one follower's disk takes a second to sync, and the other stands still", slow_quorum),
+    new("flap-a-leader", "its leader stands still for four seconds of every eight", flap_leader),
+];
+
 /// Those that need machines with public addresses.
 pub const PUBLIC: [Nemesis; 2] = [
     new("darken-datacenter", "it loses network and power, is taken over, and returns", darken),
@@ -59,7 +65,7 @@ pub(super) fn unattended() -> Vec<Nemesis> {
 
 /// The one of this name.
 pub fn named(name: &str) -> Option<Nemesis> {
-    ALL.into_iter().find(|nemesis| nemesis.name == name)
+    ALL.into_iter().chain(PARTIAL).find(|nemesis| nemesis.name == name)
 }
 
 /// Leaves 10 MiB waiting in a datacenter, and returns at a random moment of another 10 MiB.
@@ -103,6 +109,35 @@ fn kill_leader(trial: &mut Trial, victim: &str, _: &str) {
     trial.pause(2_000, 4_000);
     trial.hold();
     trial.fleet.restart(victim);
+}
+
+fn slow_quorum(trial: &mut Trial, victim: &str, _: &str) {
+    let slow = 1 + trial.fleet.nodes(victim).wait_leader() % 3;
+    let frozen = 1 + slow % 3;
+    trial
+        .begin(&[victim], format!("node {slow} of {victim} has a slow disk, and node {frozen} stands still"));
+    trial.fleet.slow_disk(victim, slow, true);
+    let problem = format!("node {slow}: its disk takes");
+    assert!(polled(PATIENCE, || trial.fleet.has_problem(victim, &problem)), "{victim} hides: {problem}");
+    trial.fleet.nodes(victim).pause(frozen, true);
+    trial.pause(12_000, 16_000);
+    trial.hold();
+    trial.fleet.nodes(victim).pause(frozen, false);
+    trial.fleet.slow_disk(victim, slow, false);
+}
+
+fn flap_leader(trial: &mut Trial, victim: &str, _: &str) {
+    let leader = trial.fleet.nodes(victim).wait_leader();
+    trial.begin(&[victim], format!("node {leader}, the leader of {victim}, stands still again and again"));
+    for _ in 0..4 {
+        for pauses in [true, false] {
+            trial.fleet.nodes(victim).pause(leader, pauses);
+            trial.pause(4_000, 4_100);
+        }
+    }
+    // The node has worked for seconds by now, and must still be named.
+    assert!(trial.fleet.has_problem(victim, "cannot call"), "{victim} hides that node {leader} flaps");
+    trial.hold();
 }
 
 fn kill(trial: &mut Trial, victim: &str, _: &str) {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::traffic::ALIAS;
+use super::traffic::{ALIAS, FULL};
 use crate::fleet::{Fleet, PATIENCE, polled};
 use crate::panel::filter::write_lessons;
 use crate::panel::smarthost::Login;
@@ -27,6 +27,8 @@ pub(super) struct Customers {
     pub(super) rounds: usize,
     /// The work that failed.
     pub(super) failures: Vec<String>,
+    /// Rejected messages that were given a new attempt.
+    pub(super) delivered_again: u64,
     /// Queue ids that were recovered from the quarantine.
     pub(super) recovered: BTreeSet<String>,
 }
@@ -47,7 +49,7 @@ impl Customers {
     /// Returns `None` without slapd.
     pub(super) fn sign_up(fleet: &Fleet) -> Option<Customers> {
         let panel = fleet.panel();
-        let server = LdapServer::slapd(&["ann", "bounce"].map(person).concat())?;
+        let server = LdapServer::slapd(&["ann", "bounce", "full"].map(person).concat())?;
         let most = 10_000_000;
         fleet.run("la", &format!("route set * --to {}", panel.server.address()));
         let acme = panel.relayed_customer("Acme", "acme.example", &["info"]);
@@ -78,13 +80,39 @@ impl Customers {
             mailbox_users,
             rounds: 0,
             failures: Vec::new(),
+            delivered_again: 0,
             recovered: BTreeSet::new(),
         })
+    }
+
+    /// Has Acme's server reject the mail for one mailbox.
+    pub(super) fn reject_mail(fleet: &Fleet) {
+        fleet.panel().server.set_refusal(&format!("RCPT TO:<{FULL}"), Some("552 5.2.2 Mailbox is full"));
+    }
+
+    /// Ends that, and has the rejected mail delivered again, at the panel of the cluster `at`.
+    pub(super) fn deliver_again(&mut self, fleet: &Fleet, at: &str) {
+        fleet.panel().server.set_refusal(&format!("RCPT TO:<{FULL}"), None);
+        let api = fleet.panel().api().on(fleet.number(at, 1));
+        let domain = &self.tenants[0].domain_path;
+        let is_done = polled(PATIENCE, || {
+            let answer = api.post(&format!("{domain}/queue/deliver-again"), Value::Null);
+            if answer.status != 200 {
+                return false;
+            }
+            let recipients = answer.json()["recipients"].as_u64().unwrap_or_default();
+            self.delivered_again += recipients;
+            recipients == 0
+        });
+        if !is_done {
+            self.failures.push(format!("rejected mail was not delivered again in round {}", self.rounds));
+        }
     }
 
     /// Adds a person to the directory, and has the reseller release a message, at the panel of the cluster `at`.
     pub(super) fn work(&mut self, fleet: &Fleet, at: &str) {
         self.rounds += 1;
+        self.deliver_again(fleet, at);
         let api = fleet.panel().api().on(fleet.number(at, 1));
         let name = format!("new{}", self.rounds);
         self.directory.0.change(&person(&name));

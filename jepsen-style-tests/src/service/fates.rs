@@ -24,7 +24,7 @@ impl Fates {
         for Taken { recipient, octets, .. } in taken {
             let text = String::from_utf8_lossy(&octets);
             match text.split_once("canary-").and_then(|it| it.1.split_once("-line")) {
-                Some((name, _)) if ["ann", "a.lee"].contains(&&*recipient) => {
+                Some((name, _)) if ["ann", "a.lee", "full"].contains(&&*recipient) => {
                     fates.copies.entry(name.into()).or_default().push(text.to_string())
                 }
                 _ => drop(fates.reported.insert(recipient)),
@@ -40,6 +40,7 @@ impl Fates {
         match letter.kind {
             Kind::Synced | Kind::Restricted => copies.is_some(),
             Kind::Bouncing => self.reported.contains(&letter.name),
+            Kind::Rejected => copies.is_some() && !self.reported.contains(&letter.name),
             Kind::Outgoing => has("d=acme.example"),
             Kind::Clean => has("X-Holdfast-Filter: clean") && has("dmarc=pass"),
             Kind::Suspicious if self.recovered.contains(id) => has("X-Holdfast-Filter: recovered"),
@@ -58,6 +59,9 @@ impl Fates {
             let (code, end) = match kind {
                 Kind::Synced => (250, "for a directory's people were delivered"),
                 Kind::Bouncing => (250, "that the customer's server refused were reported"),
+                Kind::Rejected => {
+                    (250, "for a mailbox that was full at times were delivered, and not bounced")
+                }
                 Kind::Outgoing => (250, "from a customer were signed and delivered"),
                 Kind::Clean => (250, "were checked, scanned and delivered"),
                 Kind::Suspicious => (250, "are listed in the quarantine, or were recovered"),
@@ -76,10 +80,10 @@ impl Fates {
             unless("nothing refused was delivered".into(), &|it| {
                 it.code != 250 && !it.is_uncertain() && copies(it) > 0
             }),
-            // A recovery comes just before a fault, whenever its message arrived.
+            // A release or a new attempt comes just before a fault, whenever its message arrived.
             unless(format!("only a fault made a message come twice ({repeated} did)"), &|it| {
                 copies(it) > 1
-                    && it.kind != Kind::Suspicious
+                    && !matches!(it.kind, Kind::Suspicious | Kind::Rejected)
                     && !faults.iter().any(|fault| it.was_struck(fault))
             }),
         ]);

@@ -3,9 +3,10 @@
 //! No process of the third datacenter is ever ended, so a leak has the whole run to show.
 //!
 //! Three datacenters run with panel, scanners, a learned model, smarthost and log stores in a
-//! network of their own, where rspamd reports at each start that it has no network. Nine faults of
-//! a cluster take turns. After each, a log store or rspamd is killed, a person joins the directory,
-//! and a reseller releases a quarantined message.
+//! network of their own, where rspamd reports at each start that it has no network. Eleven faults of
+//! a cluster take turns, while a customer's server rejects the mail for one mailbox. After each, a
+//! log store or rspamd is killed, a person joins the directory, the rejected mail is delivered
+//! again, and a reseller releases a quarantined message.
 //!
 //! The verdict's counts and guarantees are those of the fleet's workload. These checks appear as
 //! the guarantee `S`:
@@ -36,10 +37,12 @@ use crate::folder::{Options, keep_history};
 use crate::random::Random;
 
 /// The faults that take turns, each with the number of datacenters that it may strike.
-const FAULTS: [(&str, usize); 9] = [
+const FAULTS: [(&str, usize); 11] = [
     ("lose-datacenter", 2),
     ("cut-link", 3),
+    ("slow-quorum", 2),
     ("kill-a-leader", 2),
+    ("flap-a-leader", 3),
     ("freeze-datacenter", 3),
     ("isolate-datacenter", 3),
     ("fill-datacenter", 2),
@@ -74,6 +77,7 @@ pub fn run(options: &mut Options, cells: u64, folder: &Path) -> Option<(History,
         let other = cell.iter().rfind(|it| *it != victim)?;
         let files = trial.fleet.nodes(victim).dir().to_owned();
         options.nemeses.extend((!options.nemeses.iter().any(|it| it == name)).then(|| name.into()));
+        Customers::reject_mail(&trial.fleet);
         if !trial.inflict_and_mend_at(&nemesis::named(name)?, victim, other) {
             break;
         }
@@ -97,6 +101,7 @@ pub fn run(options: &mut Options, cells: u64, folder: &Path) -> Option<(History,
         levels.push(now);
     }
     let letters = traffic.stop();
+    customers.deliver_again(&trial.fleet, NAMES[0]);
     let listed = customers.quarantined(&trial.fleet, NAMES[0]);
     for ids in Vec::from_iter(listed.difference(&customers.recovered).map(String::as_str)).chunks(100) {
         trial.fleet.run(NAMES[0], &format!("quarantine discard {}", ids.join(" ")));
@@ -109,10 +114,14 @@ pub fn run(options: &mut Options, cells: u64, folder: &Path) -> Option<(History,
 
     let text = format!(
         "after each of {} faults a new person got a mailbox, all nodes had the learned model, and each saw \
-         only their own; a reseller released {} messages",
+         only their own; a reseller released {} messages, and {} rejected ones were delivered again",
         customers.rounds,
-        customers.recovered.len()
+        customers.recovered.len(),
+        customers.delivered_again
     );
+    if customers.delivered_again == 0 {
+        customers.failures.push("no rejected mail was kept".into());
+    }
     let mut findings = vec![Finding::unless(text, customers.failures.drain(..))];
     findings.extend(
         Fates::new(fleet.panel().server.taken(), listed, customers.recovered.clone())

@@ -17,6 +17,7 @@ use crate::run::sender::Client;
 pub(super) enum Kind {
     Synced,
     Bouncing,
+    Rejected,
     Outgoing,
     Clean,
     Suspicious,
@@ -27,10 +28,14 @@ pub(super) enum Kind {
 /// An alias of `ann@clinic.example`.
 pub(super) const ALIAS: &str = "a.lee@clinic.example";
 
+/// A mailbox that is full during each fault.
+pub(super) const FULL: &str = "full@acme.example";
+
 /// Each kind with the index of its customer, and its recipient.
-pub(super) const KINDS: [(Kind, usize, &str); 7] = [
+pub(super) const KINDS: [(Kind, usize, &str); 8] = [
     (Kind::Synced, 0, "ann@acme.example"),
     (Kind::Bouncing, 0, "bounce@acme.example"),
+    (Kind::Rejected, 0, FULL),
     (Kind::Outgoing, 0, "ann@far.example"),
     (Kind::Clean, 1, "ann@clinic.example"),
     (Kind::Suspicious, 1, ALIAS),
