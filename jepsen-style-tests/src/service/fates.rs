@@ -11,7 +11,7 @@ use crate::checkers::history::{Taken, Window};
 pub(super) struct Fates {
     /// The delivered copies of each name.
     pub(super) copies: BTreeMap<String, Vec<String>>,
-    /// The names whose senders got a notice.
+    /// The names whose senders got a bounce.
     reported: BTreeSet<String>,
     /// Queue ids that a quarantine lists, and those recovered from it.
     listed: BTreeSet<String>,
@@ -27,7 +27,8 @@ impl Fates {
                 Some((name, _)) if ["ann", "a.lee", "full"].contains(&&*recipient) => {
                     fates.copies.entry(name.into()).or_default().push(text.to_string())
                 }
-                _ => drop(fates.reported.insert(recipient)),
+                _ if text.contains("Action: failed") => drop(fates.reported.insert(recipient)),
+                _ => {}
             }
         }
         fates
