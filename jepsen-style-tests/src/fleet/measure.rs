@@ -414,21 +414,28 @@ fn take_over(options: &Options, table: &mut Table) -> Result<(), String> {
     server.set_down(false);
     let burnt = Instant::now();
     let burnt_ms = wall_ms();
-    fleet.take_over(heir, lost);
-    let returned_ms = wall_ms();
+    let nodes = fleet.nodes(heir);
+    let adopted = || nodes.status()?["queue"]["totals"]["adopted"].as_u64();
+    // The command returns only once the witness knows of each adoption too.
+    let (adopted_ms, returned_ms) = std::thread::scope(|scope| {
+        let heirs_end =
+            scope.spawn(|| polled(BULK_PATIENCE, || adopted() == Some(options.waiting)).then(wall_ms));
+        fleet.take_over(heir, lost);
+        let returned_ms = wall_ms();
+        (heirs_end.join().expect("it does not panic"), returned_ms)
+    });
     polled(PATIENCE, || server.count() > 0);
     let first_ms =
         server.drain().first().map(|(at, _)| burnt_ms + at.duration_since(burnt).as_millis() as i64);
     let closed_ms = logged_at(&fleet, heir, "fleet: closed epoch", burnt_ms);
     let since_closing = |at: Option<i64>| Some((at? - closed_ms?).max(0) as u64);
-    let adopted = fleet.nodes(heir).status().and_then(|status| status["queue"]["totals"]["adopted"].as_u64());
     let count = options.waiting;
-    let has_all = adopted == Some(options.waiting);
     let title = format!("Takeover of {count} messages: from `fleet take-over` to the first delivery");
     let whole = first_ms.map_or("not seen".into(), |at| format!("{:.0} s", (at - burnt_ms) as f64 / 1000.0));
     table.row(&title, &whole, "none", first_ms.is_some());
     table.time("From the end of the old leases to the first delivery", since_closing(first_ms), 2_000);
-    table.time("From then until all are adopted", since_closing(has_all.then_some(returned_ms)), 30_000);
+    table.time("From then until all are adopted", since_closing(adopted_ms), 15_000);
+    table.time("From then until the third datacenter knows that", since_closing(Some(returned_ms)), 30_000);
     Ok(())
 }
 
