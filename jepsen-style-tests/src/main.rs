@@ -55,6 +55,8 @@ enum Command {
     Authentication(bench::authentication::Options),
     /// Measure the filter beside Postfix with the same rspamd, and a flood; needs root
     Filter(bench::filter::Options),
+    /// Count flushes, sleeps and bytes read, idle and at 20 messages a second
+    Counts,
     /// Fill the journals, and measure a customer's searches
     Log(bench::log::Options),
     /// Measure how fast a new log store fetches the journals
@@ -213,6 +215,7 @@ fn main() -> ExitCode {
         Command::KeyExchange(options) => measure(|| bench::key_exchange::run(&options)),
         Command::Authentication(options) => measure(|| bench::authentication::run(&options)),
         Command::Filter(options) => measure(|| bench::filter::run(&options)),
+        Command::Counts => measure(bench::counts::run),
         Command::Log(options) => measure(|| bench::log::run(&options)),
         Command::LogStore(options) => measure(|| bench::log_store::run(&options)),
         Command::Quarantine(options) => measure(|| {
@@ -366,7 +369,9 @@ fn list() -> ExitCode {
         println!("  {:<17} {} (takes {})", nemesis.name, nemesis.about, needs(&nemesis));
     }
     println!("nemeses of --fleet");
-    fleet::nemesis::ALL.iter().for_each(|nemesis| println!("  {:<19} {}", nemesis.name, nemesis.about));
+    for nemesis in fleet::nemesis::ALL.iter().chain(&fleet::nemesis::PARTIAL) {
+        println!("  {:<19} {}", nemesis.name, nemesis.about);
+    }
     println!("checkers");
     checkers::ALL.iter().for_each(|(name, about, _)| println!("  {name:<17} {about}"));
     ExitCode::SUCCESS

@@ -35,7 +35,7 @@ const COMPARED: [(&str, &str); 3] =
     [("postfix", "postfix"), ("nats-server", "nats-server"), ("etcd", "etcd-server")];
 
 /// Each place with its command. `{dir}` stands for a folder of its own.
-const BENCHMARKS: [(&str, &str); 14] = [
+const BENCHMARKS: [(&str, &str); 15] = [
     (PLOTTED, "compare --only real,at-rest,relay,starttls,large,far --runs 5 --dir {dir}"),
     ("key-exchange", "key-exchange"),
     ("stores", "compare --only accept --dir {dir}"),
@@ -44,6 +44,7 @@ const BENCHMARKS: [(&str, &str); 14] = [
     ("filter", "filter --runs 5"),
     ("service", "compare --only service --dir {dir}"),
     ("fleet", "fleet --rows reply,erasure,rate,take-over --rate 20 --dir {dir}"),
+    ("counts", "counts"),
     ("cells", "fleet --rows cells --cpu-percent 5 --messages 2000"),
     ("log", "log"),
     ("log-store", "log-store"),

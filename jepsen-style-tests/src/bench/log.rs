@@ -3,9 +3,8 @@
 //! One node first refuses a million recipients, which must evict no message. Then 300,000 messages
 //! with ten recipients fill the leader's journal.
 //!
-//! A page with results reads the records from three seconds before its oldest line. If a message
-//! then lacks its beginning or an outcome, as with a wrong clock or a node that is away, it reads
-//! ten minutes of records. Here that is the whole journal.
+//! The deliveries lag far behind the arrivals, as after an outage, so the latest records are mostly
+//! about old mail. A search passes over their files, unless the node has restarted since.
 
 use std::time::Instant;
 

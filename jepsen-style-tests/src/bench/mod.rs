@@ -7,6 +7,7 @@
 //! | `compare`, `cases`, `results`, `plot` | Holdfast beside other systems, by turns |
 //! | `authentication`, `filter`, `key_exchange` | the cost of checking and signing; of scanning; of a handshake |
 //! | `turns` | the method of those three |
+//! | `counts` | flushes, sleeps and bytes read, idle and at a low rate |
 //! | `scale`, `quarantine`, `log` | the cost of a long queue; of a full quarantine; of full journals |
 //! | `tenants`, `log_store` | the cost of many customers; of fetching their logs |
 //! | `cluster`, `load` | three nodes in a given directory; the load generator |
@@ -17,6 +18,7 @@ pub mod authentication;
 mod cases;
 mod cluster;
 pub mod compare;
+pub mod counts;
 mod disk;
 mod distance;
 pub mod figures;

@@ -1,129 +1,17 @@
-//! What nodes cost while no mail comes, and at 20 messages a second. Counts, unlike times, hardly
-//! grow on a loaded machine. Each limit is a quarter to a half above its count on a quiet one.
+//! Guards the counts of the benchmark `counts`. Each limit is a quarter to a half above its count on
+//! a quiet machine.
 
-use std::collections::BTreeMap;
-use std::fs::{read_dir, read_to_string};
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
-
-use jepsen_style_tests::fleet::{Fleet, Setup};
-use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::run::nodes::Nodes;
-use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{programs, wait_for};
-
-const WINDOW: Duration = Duration::from_secs(2);
-/// Polling shows in every window, while the work of a start or of an election shows only in some.
-const WINDOWS: usize = 4;
-const MESSAGES_A_SECOND: u32 = 20;
-const MESSAGE_BYTES: usize = 75_000;
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// What all nodes together use in a second.
-#[derive(Debug)]
-struct Cost {
-    flushes: f64,
-    /// Voluntary context switches.
-    sleeps: f64,
-    read_kb: f64,
-}
-
-/// Reads the number behind `name` in each of `files`. A thread may end meanwhile.
-fn counts(files: impl Iterator<Item = PathBuf>, name: &str) -> BTreeMap<PathBuf, u64> {
-    let count = |file: PathBuf| {
-        let text = read_to_string(&file).ok()?;
-        Some((file, text.lines().find_map(|line| line.strip_prefix(name))?.trim().parse().unwrap()))
-    };
-    let counts = BTreeMap::from_iter(files.filter_map(count));
-    assert!(!counts.is_empty(), "no process tells its {name}");
-    counts
-}
-
-/// Returns the sleeps of each thread, and the bytes that each process has read.
-fn sample(pids: &[u32]) -> [BTreeMap<PathBuf, u64>; 2] {
-    let threads = pids.iter().flat_map(|pid| read_dir(format!("/proc/{pid}/task")).unwrap().flatten());
-    [
-        counts(threads.map(|thread| thread.path().join("status")), "voluntary_ctxt_switches:"),
-        counts(pids.iter().map(|pid| format!("/proc/{pid}/io").into()), "rchar:"),
-    ]
-}
-
-fn flushes(clusters: &[&Nodes]) -> f64 {
-    let of_node = |nodes: &Nodes, id| {
-        let metrics = nodes.metrics(id).unwrap();
-        let count = metrics.lines().find_map(|it| it.strip_prefix("holdfast_sync_duration_seconds_count "));
-        count.unwrap().parse::<f64>().unwrap()
-    };
-    clusters.iter().flat_map(|nodes| [1, 2, 3].map(|id| of_node(nodes, id))).sum()
-}
-
-/// Returns the lowest cost of several windows. The flushes are their mean, because asking for them wakes the nodes.
-fn cost(clusters: &[&Nodes]) -> Cost {
-    let pids = &Vec::from_iter(clusters.iter().flat_map(|nodes| [1, 2, 3].map(|id| nodes.pid(id).unwrap())));
-    let mut lowest = Cost { flushes: 0.0, sleeps: f64::MAX, read_kb: f64::MAX };
-    let first_asked = Instant::now();
-    let flushes_before = flushes(clusters);
-    for _ in 0..WINDOWS {
-        let began = Instant::now();
-        let before = sample(pids);
-        std::thread::sleep(WINDOW);
-        let after = sample(pids);
-        let rate = |kind: usize| {
-            let grown = after[kind].iter().map(|(file, count)| count - before[kind].get(file).unwrap_or(&0));
-            grown.sum::<u64>() as f64 / began.elapsed().as_secs_f64()
-        };
-        lowest.sleeps = lowest.sleeps.min(rate(0));
-        lowest.read_kb = lowest.read_kb.min(rate(1) / 1000.0);
-    }
-    let last_asked = Instant::now();
-    lowest.flushes = (flushes(clusters) - flushes_before) / (last_asked - first_asked).as_secs_f64();
-    println!("{lowest:.1?}");
-    lowest
-}
-
-/// Returns the cost of one message, while the nodes take turns in receiving them. Each has its own connection.
-fn cost_of_mail(clusters: &[&Nodes], customer: &Customer) -> Cost {
-    let addresses = Vec::from_iter((1..=3).flat_map(|id| clusters.iter().map(move |nodes| nodes.smtp(id))));
-    let is_measured = AtomicBool::new(false);
-    let send_all = || {
-        let mut sent = 0;
-        let mut due = Instant::now();
-        for address in addresses.iter().cycle().take_while(|_| !is_measured.load(Ordering::Relaxed)) {
-            std::thread::sleep(due.saturating_duration_since(Instant::now()));
-            // A sender that has fallen behind does not catch up.
-            due = Instant::now() + Duration::from_secs(1) / MESSAGES_A_SECOND;
-            let name = format!("m{sent}");
-            let Ok(mut client) = Client::connect(1, address) else { continue };
-            let id = client.transact(&name, &["ann"], &message(&name, MESSAGE_BYTES)).id;
-            sent += usize::from(id.is_some());
-        }
-        sent
-    };
-    let (each_second, sent) = std::thread::scope(|scope| {
-        let sender = scope.spawn(send_all);
-        let each_second = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| cost(clusters)));
-        is_measured.store(true, Ordering::Relaxed);
-        (each_second.unwrap(), sender.join().unwrap())
-    });
-    assert!(sent > 0, "no message was accepted");
-    wait_for("all mail", PATIENCE, || customer.count() >= sent);
-    let rate = f64::from(MESSAGES_A_SECOND);
-    let Cost { flushes, sleeps, read_kb } = each_second;
-    Cost { flushes: flushes / rate, sleeps: sleeps / rate, read_kb: read_kb / rate }
-}
+use jepsen_style_tests::bench::counts::{self, Costs};
+use jepsen_style_tests::tools::programs;
 
 #[test]
 fn a_cluster_is_quiet_when_idle_and_cheap_at_real_rates() {
     if programs(&["curl"]).is_none() {
         return;
     }
-    let customer = Customer::start();
-    let nodes = Nodes::start_all(customer.address());
-    let idle = cost(&[&nodes]);
-    let mail = cost_of_mail(&[&nodes], &customer);
-    assert!(idle.flushes <= 10.0 && idle.sleeps <= 500.0 && idle.read_kb <= 300.0, "{idle:?}");
-    assert!(mail.flushes <= 9.0 && mail.sleeps <= 130.0, "{mail:?}");
+    let Costs { idle, mail } = counts::of_cluster();
+    assert!(idle.flushes <= 10.0 && idle.sleeps <= 400.0 && idle.read_kb <= 300.0, "{idle:?}");
+    assert!(mail.flushes <= 9.0 && mail.sleeps <= 120.0, "{mail:?}");
 }
 
 #[test]
@@ -131,13 +19,7 @@ fn a_fleet_is_quiet_when_idle_and_cheap_at_real_rates() {
     if programs(&["curl"]).is_none() {
         return;
     }
-    let names = ["ams", "fra", "lon"];
-    let customer = Customer::start();
-    let fleet = Fleet::start_with(Setup::new(&names).without_relays());
-    fleet.route("test.example", customer.address());
-    let clusters = names.map(|name| fleet.nodes(name));
-    let idle = cost(&clusters);
-    let mail = cost_of_mail(&clusters, &customer);
-    assert!(idle.flushes <= 32.0 && idle.sleeps <= 1900.0 && idle.read_kb <= 900.0, "{idle:?}");
-    assert!(mail.flushes <= 21.0 && mail.sleeps <= 310.0, "{mail:?}");
+    let Costs { idle, mail } = counts::of_fleet();
+    assert!(idle.flushes <= 32.0 && idle.sleeps <= 1600.0 && idle.read_kb <= 900.0, "{idle:?}");
+    assert!(mail.flushes <= 21.0 && mail.sleeps <= 280.0, "{mail:?}");
 }
