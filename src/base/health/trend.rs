@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | begins to last | 5 of the last 15 looks failed, the latest among them |
 //! | ends | after 2 good looks |
-//! | ends, if it had paused before it began to last, or came back within a minute | after 15 good looks |
+//! | ends, if it had come back within a minute | after 15 good looks |
 
 const WINDOW: u32 = 15;
 const FAILED_MIN: u32 = 5;
@@ -38,8 +38,7 @@ impl Trend {
             self.memory = MEMORY;
         } else if !self.is_lasting && has_failed && self.looks.count_ones() >= FAILED_MIN {
             self.is_lasting = true;
-            let runs = (self.looks & !(self.looks >> 1)).count_ones();
-            self.is_relapse = self.memory > 0 || runs > 1;
+            self.is_relapse = self.memory > 0;
         }
     }
 
@@ -62,11 +61,10 @@ impl Trend {
 #[test]
 fn a_failure_lasts_after_five_looks_and_a_flapping_one_stays() {
     for (looks, lasting) in [
-        ("xxxx......x...", "----------++++"),
+        ("xxxx......x...", "----------++--"),
         ("xxxxxx...", "----+++--"),
         ("x...x...x...x...x...x...", "------------------------"),
-        ("xxx...xxx...xxx...xxx................", "-------++++++++++++++++++++++++++++--"),
-        ("xxxxx................xxxxx....", "----++-------------------+++++"),
+        ("xxx...xxx...xxx...xxx................", "-------+++--+++++++++++++++++++++++--"),
     ] {
         let mut trend = Trend::default();
         let seen = looks.chars().map(|look| {
