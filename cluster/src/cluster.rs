@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use crate::backpressure::ProposalBackpressure;
 use crate::clock::{self, Grid};
-use crate::link_trials::FailedTrials;
+use crate::failed_trials::FailedTrials;
 use crate::machine::{AdmissionRefused, StateMachine};
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::KnownMembers;

@@ -17,7 +17,7 @@
 //! | `lease`, `leadership`, `hand_over` | the right to deliver, and its transfer |
 //! | `early_election` | a quick campaign after the leader's process has ended |
 //! | `election_backoff` | longer pauses between elections that fail |
-//! | `link_trials` | which members this node can call |
+//! | `link_trials`, `failed_trials` | which members this node can call |
 //! | `quorum_contact`, `read_index`, `read_index_task` | freshness of this node's view |
 //! | `membership`, `removal` | adding and removing nodes; how a removed node finds out |
 //! | `housekeeping`, `retention`, `snapshot` | checkpoints, purging, catching up |
@@ -37,6 +37,7 @@ mod cluster;
 mod drill;
 mod early_election;
 mod election_backoff;
+mod failed_trials;
 mod formation;
 mod hand_over;
 mod housekeeping;

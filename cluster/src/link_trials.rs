@@ -20,27 +20,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// More than an Ethernet frame holds. The other side ignores it.
 const PADDING: &[u8] = &[0; 1600];
 
-/// The members whose trials have failed.
-///
-/// Trials and their reader keep different seconds. The latest results alone would hide one failure
-/// of each outage from it, and so a member that hangs again and again for a few seconds.
-#[derive(Default)]
-pub(crate) struct FailedTrials {
-    latest: BTreeSet<u64>,
-    unread: BTreeSet<u64>,
-}
-
-impl FailedTrials {
-    fn note(&mut self, failed: BTreeSet<u64>) {
-        self.unread.extend(&failed);
-        self.latest = failed;
-    }
-
-    fn take(&mut self) -> BTreeSet<u64> {
-        &std::mem::take(&mut self.unread) | &self.latest
-    }
-}
-
 impl Cluster {
     /// Returns the members that did not answer within [`Cluster::trial_limit`], in their last trial or
     /// in any since the last call.
@@ -83,15 +62,4 @@ pub(crate) async fn run(cluster: Cluster) {
         let failed = join_all(trials).await.into_iter().flatten().collect();
         lock(&inner.failed_trials).note(failed);
     }
-}
-
-#[test]
-fn each_failure_is_read_and_the_latest_stays() {
-    let mut trials = FailedTrials::default();
-    trials.note([2].into());
-    trials.note([3].into());
-    assert_eq!(trials.take(), [2, 3].into());
-    assert_eq!(trials.take(), [3].into());
-    trials.note([].into());
-    assert_eq!(trials.take(), [].into());
 }
