@@ -24,8 +24,8 @@ use super::{evidence, manual, step_aside};
 pub(super) const BASELINE: Duration = Duration::from_secs(3);
 /// Time without an answer from any node after which the nodes have healed and the drill gives up.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Longest wait for `status` to forget a fault that has ended.
-const GREEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest wait for `status` to forget a fault that has ended. That takes 15 s for one that has come back.
+const GREEN_TIMEOUT: Duration = Duration::from_secs(25);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The operator's choices for a built-in drill.
