@@ -82,6 +82,16 @@ impl Fleet {
             .then_some("its link to the other datacenters does not carry a message in time")
     }
 
+    /// Forgets this node's failed copies if all keepers have been taken over, which explains them.
+    ///
+    /// One late answer of a keeper that returns would otherwise revive the problem, and defer mail.
+    pub fn forget_failures_of_lost_keepers(&self) {
+        if self.living_keepers().is_empty() {
+            *lock(&self.0.link_doubted_since) = None;
+            self.health().forget(Work::Copy);
+        }
+    }
+
     /// Returns why this node could not keep the copies of other datacenters, if there are any.
     pub fn why_no_copies_kept(&self) -> Option<&'static str> {
         if self.living_keepers().is_empty() {

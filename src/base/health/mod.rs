@@ -142,6 +142,12 @@ impl Health {
         self.stopped.store(bits(|it| it.is_lasting() && it.is_current()), Ordering::Relaxed);
     }
 
+    /// Forgets the failures of `work`, whose cause was elsewhere. They count toward no later problem.
+    pub fn forget(&self, work: Work) {
+        let mut trends = lock(&self.trends);
+        trends.iter_mut().filter(|((it, _), _)| *it == work).for_each(|(_, (trend, _))| trend.forget());
+    }
+
     /// Lists the work that fails now, or has not recovered yet.
     pub fn symptoms(&self) -> Vec<Symptom> {
         let trends = lock(&self.trends);
@@ -193,4 +199,20 @@ fn a_symptom_of_a_later_version_is_still_a_symptom() {
     for work in Work::ALL {
         assert_eq!(serde_json::json!(work), work.name());
     }
+}
+
+#[test]
+fn forgotten_failures_make_no_later_one_last() {
+    let health = Health::default();
+    let look =
+        |failing: &[Work]| health.note(failing.iter().map(|it| ((*it, None), String::new())).collect());
+    let both = [Work::Copy, Work::Sync];
+    (0..10).for_each(|_| look(&both));
+    for _ in 0..2 {
+        health.forget(Work::Copy);
+        look(&[]);
+    }
+    assert_eq!(both.map(|it| health.is_unreliable(it)), [false, false]);
+    look(&both);
+    assert_eq!(both.map(|it| health.is_unreliable(it)), [false, true]);
 }

@@ -42,6 +42,11 @@ impl Trend {
         }
     }
 
+    /// Forgets all looks so far. A failure that lasts ends with the next good one.
+    pub(super) fn forget(&mut self) {
+        *self = Trend { is_lasting: self.is_lasting, ..Trend::default() };
+    }
+
     /// True while the failure lasts.
     pub fn is_lasting(&self) -> bool {
         self.is_lasting
