@@ -5,8 +5,8 @@
 //! dot at the crash waits for `accept_timeout`, gets no reply, and causes a duplicate by retrying.
 //!
 //! The report states how long each node took to accept test mail again. `take_over` also requires
-//! that this datacenter becomes the primary. It ignores mail of the last 3 s before the crash,
-//! which may have been copied only to the other crashed datacenter.
+//! that this datacenter becomes the primary. A 250 waits for only one of two copies, so the crash
+//! waits until this datacenter has the mail that has piled up. `take_over` ignores later mail.
 
 use std::time::Duration;
 
@@ -15,15 +15,18 @@ use futures_util::future::try_join_all;
 use holdfast_base::clock;
 use holdfast_control::admin::calls::Call;
 use holdfast_control::admin::fleet::{ShowFleet, TakeOver};
+use holdfast_control::operations::datacenters::status::KeeperLine;
 use holdfast_control::operations::drill::fleet::Adoption;
 
 use super::faults::{EFFECT_TIMEOUT, Step};
 use super::link::Link;
-use super::session::wait_until;
+use super::session::{Session, wait_until};
 
 /// Longest outage that the drill causes on purpose.
 const OUTAGE_MAX: Duration = Duration::from_mins(5);
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
+/// Time for a leader to list an accepted message among the changes that a keeper lacks.
+const LISTING_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the time for which the last datacenter would defer mail. Fails if the fleet cannot be drilled.
 pub(super) async fn check(link: &Link) -> anyhow::Result<Duration> {
@@ -32,6 +35,33 @@ pub(super) async fn check(link: &Link) -> anyhow::Result<Duration> {
     ensure!(status.conflicts == 0, "the last merge has left conflicts; see `holdfast fleet conflicts`");
     let outage = status.timers.alone_after_ms.map(Duration::from_millis).filter(|it| *it <= OUTAGE_MAX);
     outage.context("the fleet would take no mail for over 5 minutes; see `holdfast fleet set --alone-after`")
+}
+
+/// Waits until the `living` clusters have all mail that the `lost` ones have accepted so far.
+pub(super) async fn wait_for_copies(lost: &[&Session], living: &[&str]) -> anyhow::Result<()> {
+    tokio::time::sleep(LISTING_TIME).await;
+    let since = clock::now();
+    for session in lost {
+        loop {
+            let waited = clock::now() - since;
+            let status = session.link.call_leader(&Call::from(ShowFleet {})).await?;
+            let own = status.cluster(&status.asked).context("a cluster has left the fleet")?;
+            let Some(late) = late_keeper(&own.keepers, living, waited) else { break };
+            ensure!(
+                waited < EFFECT_TIMEOUT,
+                "{late} lacks copies of {}: see `holdfast fleet status`",
+                own.name
+            );
+            tokio::time::sleep(STATUS_INTERVAL).await;
+        }
+    }
+    Ok(())
+}
+
+/// Names a `living` keeper that may lack a change that is at least `age` old.
+fn late_keeper<'a>(keepers: &'a [KeeperLine], living: &[&str], age: Duration) -> Option<&'a str> {
+    let is_late = |it: &&KeeperLine| it.behind_ms.is_none_or(|ms| Duration::from_millis(ms) >= age);
+    keepers.iter().filter(is_late).map(|it| it.name.as_str()).find(|name| living.contains(name))
 }
 
 /// Takes the `others` over by force. Fails unless that has also made this cluster the primary, if it is in the first cell.
@@ -80,4 +110,14 @@ async fn wait_until_alone(link: &Link) {
         }
         tokio::time::sleep(STATUS_INTERVAL).await;
     }
+}
+
+#[test]
+fn the_crash_waits_for_the_survivors_copies_however_long_they_take() {
+    let late = |behind_ms| {
+        let keeper = |name: &str, behind_ms| KeeperLine { name: name.into(), owed: 1, behind_ms };
+        let keepers = [keeper("lv", None), keeper("ny", behind_ms)];
+        late_keeper(&keepers, &["ny"], Duration::from_secs(9)).is_some()
+    };
+    assert_eq!([None, Some(9000), Some(8999), Some(0)].map(late), [true, true, false, false]);
 }

@@ -10,8 +10,8 @@
 //! * `lost`: messages that have dropped out of the balance.
 //! * `twice`: repeated hand-offs. If a record is missing, this is a minimum, or unknown.
 //! * `twice_max`: two for each connection that a failed leader had at one time, and none for a
-//!   planned handover. A takeover adds the deliveries of the last second, or of the last three in
-//!   `run-alone`.
+//!   planned handover. A takeover adds the deliveries of the last second, and in `run-alone` those
+//!   of the wait for second copies.
 //! * `possibly_twice`: hand-offs without a reply, and two for each connection of a crashed leader.
 //!   It is unknown if a datacenter crashed while mail flowed.
 
@@ -22,7 +22,7 @@ use holdfast_core::text::counted;
 use serde::Serialize;
 
 use super::failovers::Failover;
-use super::history::{Balance, Evidence, FaultRecord, History, SECOND_COPY_MS, Setup};
+use super::history::{Balance, Evidence, FaultRecord, History, Setup};
 
 /// P4: the duplicates that a failed leader may cause on each of its connections.
 const DUPLICATES_PER_CONNECTION: u64 = 2;
@@ -167,8 +167,8 @@ fn repeats(records: &[&NodeMail]) -> u64 {
 /// Counts the messages that crashed datacenters handed off too late to tell their heir.
 fn last_hand_offs(crash: &FaultRecord, evidence: &Evidence) -> u64 {
     let Some(began_ms) = crash.began_ms else { return 0 };
-    let window_ms = if crash.leaves_one { SECOND_COPY_MS } else { TAKE_OVER_REPEATS_MS };
-    let window = began_ms.saturating_sub(window_ms)..crash.ended_ms.unwrap_or(u64::MAX);
+    let known_until_ms = crash.copied_until_ms.unwrap_or(began_ms);
+    let window = known_until_ms.saturating_sub(TAKE_OVER_REPEATS_MS)..crash.ended_ms.unwrap_or(u64::MAX);
     let records = Vec::from_iter(crash.nodes.iter().filter_map(|node| evidence.mail.get(node)).flatten());
     let last = steps(&records, &[Outcome::Delivered]).filter(|step| window.contains(&step.at_ms));
     BTreeSet::from_iter(last.map(|step| step.message)).len() as u64

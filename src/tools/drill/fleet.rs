@@ -38,7 +38,7 @@ use holdfast_node::drill::lifeline::FAULT_MAX;
 use tokio::time::{sleep, sleep_until};
 
 use super::faults::{EFFECT_TIMEOUT, Step, beat};
-use super::history::{Evidence, Place, SECOND_COPY_MS, Setup, TakeOver};
+use super::history::{Evidence, Place, Setup, TakeOver};
 use super::link::{Link, POLL_INTERVAL};
 use super::run::{BASELINE, Plan, SILENCE_MAX, check_flow, show_progress};
 use super::session::{Candidate, Session, stop_signal, wait_until};
@@ -243,14 +243,15 @@ async fn lose(lost: &[&Session], living: &[&Session], setup: &Setup, plan: &Plan
             .any(|it| it.begun_ms >= since && it.is_accepted() && step.nodes.contains(&it.node))
     };
     ensure!(wait_until(EFFECT_TIMEOUT, &has_waiting).await, "{name} accepts no test mail");
+    let copied_until_ms = leaves_one.then(|| timeline.now_ms());
     if leaves_one {
-        sleep(Duration::from_millis(SECOND_COPY_MS)).await;
+        Box::pin(alone::wait_for_copies(lost, &names_of(living))).await?;
     }
     let arm = DrillAction::Arm(Fault::Crash, FAULT_MAX.as_millis() as u64);
     try_join_all(members.iter().map(|(at, id)| at.link.ask(*id, arm.clone()))).await?;
     let lifelines = try_join_all(members.iter().map(|_| sink.lifeline())).await?;
     step.begin(&format!("all {} of {name} crash", counted(members.len(), "node")));
-    step.note(&|fault, _| fault.leaves_one = leaves_one);
+    step.note(&|fault, _| fault.copied_until_ms = copied_until_ms);
     tokio::select! {
         _ = select_all(lifelines.into_iter().map(|lifeline| Box::pin(beat(lifeline)))) => {
             bail!("a node of {name} ended its fault early")

@@ -253,9 +253,9 @@ pub(super) struct FaultRecord {
     /// The time until which the sink withheld its replies on purpose.
     #[serde(skip)]
     pub(super) sink_resumed_ms: Option<u64>,
-    /// True if only one datacenter was left.
+    /// If only one datacenter was left: the time until which it had all mail of the others.
     #[serde(skip)]
-    pub(super) leaves_one: bool,
+    pub(super) copied_until_ms: Option<u64>,
     /// The time from which that one took mail again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) alone_ms: Option<u64>,
@@ -304,8 +304,6 @@ pub(super) struct History {
 
 /// Time around a node's observed outage in which its clients count as hit by it.
 const OUTAGE_MARGIN_MS: u64 = 3000;
-/// Time for a message to reach its second keeper. The 250 waits only for the first.
-pub(super) const SECOND_COPY_MS: u64 = 3000;
 
 impl History {
     pub(super) fn push(&mut self, record: Record) {
@@ -333,7 +331,7 @@ impl History {
         let is_theirs = |sent: &&Sent| fault.nodes.contains(&sent.node) && sent.begun_ms < ended_ms;
         let accepted = self.sent.iter().filter(is_theirs).filter(|sent| sent.is_accepted());
         let accepted =
-            accepted.filter(|sent| !fault.leaves_one || sent.ended_ms + SECOND_COPY_MS <= began_ms);
+            accepted.filter(|sent| fault.copied_until_ms.is_none_or(|until| sent.ended_ms <= until));
         let mut arrivals = BTreeMap::from_iter(accepted.map(|sent| (sent.number, None)));
         for copy in &self.received {
             arrivals.entry(copy.number).and_modify(|first| *first = first.or(Some(copy.at_ms)));

@@ -316,7 +316,15 @@ fn good_fleet() -> Case {
 #[test]
 fn each_forged_history_of_a_fleet_fails_exactly_its_promise() {
     type Forgery = fn(&mut Case);
-    let cases: [(&str, &str, Forgery); 14] = [
+    let cases: [(&str, &str, Forgery); 16] = [
+        ("take_over Broken", "1 of 1 test message", |c| {
+            c.history.faults[0].copied_until_ms = Some(9005);
+            c.history.received[3].at_ms = 15_500
+        }),
+        ("take_over Unchecked", "no test mail waited", |c| {
+            c.history.faults[0].copied_until_ms = Some(9004);
+            c.history.received[3].at_ms = 15_500
+        }),
         ("", "", |c| {
             c.history.faults[0].alone_ms = Some(13_000);
             c.fail_at(2, 12_000)
