@@ -6,8 +6,9 @@ use std::time::Duration;
 use crate::process::{Finished, Outcome};
 use crate::test::Set;
 
-/// Lines of a failed test's output that the summary repeats, from its first panic on.
-const FAILURE_LINES: usize = 12;
+/// Lines of a failed test's output that the summary repeats: from its first panic on, and from its end.
+const FIRST_LINES: usize = 8;
+const LAST_LINES: usize = 24;
 
 pub fn line(test: &Finished) -> String {
     let word = match test.outcome {
@@ -17,6 +18,17 @@ pub fn line(test: &Finished) -> String {
         Outcome::TimedOut => "HUNG",
     };
     format!("{word} {:>6.1} s {:>6.1} s CPU  {}", test.time.as_secs_f64(), test.cpu.as_secs_f64(), test.name)
+}
+
+/// Returns the start and the end of a failure's message. A command that it quotes has its verdict last.
+fn excerpt(output: &str) -> Vec<&str> {
+    let panic = output.lines().skip_while(|line| !line.contains("panicked at"));
+    let message = panic.take_while(|line| *line != "failures:").filter(|line| !line.trim().is_empty());
+    let mut lines = Vec::from_iter(message);
+    if lines.len() > FIRST_LINES + LAST_LINES {
+        lines.splice(FIRST_LINES..lines.len() - LAST_LINES, ["[...]"]);
+    }
+    lines
 }
 
 pub fn text(tests: &[Finished], seed: u64, build_time: Duration, test_time: Duration) -> String {
@@ -30,8 +42,7 @@ pub fn text(tests: &[Finished], seed: u64, build_time: Duration, test_time: Dura
     }
     for test in &failed {
         text += &(line(test) + "\n");
-        let panic = test.output.lines().skip_while(|line| !line.contains("panicked at"));
-        text.extend(panic.take(FAILURE_LINES).map(|line| format!("     {line:.300}\n")));
+        text.extend(excerpt(&test.output).iter().map(|line| format!("     {line:.300}\n")));
         text += &format!("     again: cargo suite --seed {seed} '{}'\n\n", test.name);
     }
 
@@ -72,6 +83,15 @@ pub fn left_out(set: Set) -> &'static str {
 mod tests {
     use super::*;
     use crate::test::Load;
+
+    #[test]
+    fn a_long_failure_keeps_its_place_and_its_verdict() {
+        let output =
+            format!("noise\npanicked at a.rs\n{}\nBROKEN\n\nfailures:\n    t\n", "step\n".repeat(99));
+        let lines = excerpt(&output);
+        assert_eq!([lines[0], lines[FIRST_LINES]], ["panicked at a.rs", "[...]"]);
+        assert_eq!(lines[FIRST_LINES + LAST_LINES..], ["BROKEN"]);
+    }
 
     #[test]
     fn skipped_tests_are_counted_apart_with_the_remedy() {
