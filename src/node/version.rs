@@ -15,7 +15,7 @@ pub(crate) fn commit() -> &'static str {
     COMMIT.get().copied().unwrap_or("unknown")
 }
 
-/// Returns the release and the commit, such as `0.1.0 (46b31f8a2c)`.
+/// Returns the release and the commit, such as `1.0.0 (46b31f8a2c)`.
 pub fn version() -> String {
     format!("{} ({})", env!("CARGO_PKG_VERSION"), commit())
 }
