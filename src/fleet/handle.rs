@@ -82,11 +82,11 @@ impl Fleet {
             .then_some("its link to the other datacenters does not carry a message in time")
     }
 
-    /// Forgets this node's failed copies if all keepers have been taken over, which explains them.
+    /// Forgets this node's failed copies while its cluster stands alone, because they are not its fault.
     ///
-    /// One late answer of a keeper that returns would otherwise revive the problem, and defer mail.
-    pub fn forget_failures_of_lost_keepers(&self) {
-        if self.living_keepers().is_empty() {
+    /// They would otherwise defer mail once a keeper is back. Standing alone outlasts that by over one look.
+    pub fn forget_failures_while_alone(&self) {
+        if self.0.view(|fleet| fleet.is_alone) == Some(true) {
             *lock(&self.0.link_doubted_since) = None;
             self.health().forget(Work::Copy);
         }

@@ -91,7 +91,7 @@ impl Probes {
         let no_names =
             || format!("its name servers give no answer within {}s; see [dns]", TRIAL_TIMEOUT.as_secs());
         add(Work::Lookup, None, lookups_fail.then(no_names));
-        fleet.forget_failures_of_lost_keepers();
+        fleet.forget_failures_while_alone();
         add(Work::Copy, None, fleet.why_no_copies_sent().map(String::from));
         add(Work::Keep, None, fleet.why_no_copies_kept().map(String::from));
         failures

@@ -91,31 +91,36 @@ fn p4_clusters_that_return_together_deliver_nothing_twice() {
     seeded(110, || run(110, |_| vec![(Episode::BothReturnFirst, 2)])).unwrap();
 }
 
-/// A follower of the survivor hears its keepers' return two seconds after its leader does.
+/// Just after the keepers' return, a follower of the survivor misses a few of their reports.
 #[test]
 fn p5_the_loss_of_both_keepers_defers_no_mail_after_their_return() {
-    let script = || {
+    let script = |is_forced: bool| {
         let mut world = unformed(1, 3)?;
         let second = Duration::from_secs(1);
         operator::found(&mut world, 0)?;
         operator::add_all(&mut world, 0, 1..3)?;
         operator::wait_until_well(&mut world)?;
         [1, 2].into_iter().for_each(|place| power_off(&mut world, place));
-        [1, 2].into_iter().try_for_each(|place| operator::take_over(&mut world, 0, place, true))?;
-        world.go_on(3 * second)?;
-        let follower = operator::leader(&world, 0).ok_or("no leader")?.0 % 3 + 1;
-        (4..=9).for_each(|id| world.net.cut(relay::address(follower), relay::address(id)));
+        world.go_on(operator::ALONE_AFTER + 5 * second)?;
+        if is_forced {
+            [1, 2].into_iter().try_for_each(|place| operator::take_over(&mut world, 0, place, true))?;
+        }
         world.boot_all();
-        let fleet = world.running()[&follower].fleet.clone();
-        let fails = |_: &World| fleet.health().symptoms().iter().any(|it| it.work == Work::Copy);
-        world.wait_until(20 * second, "a keeper that the follower cannot call", fails)?;
+        let follower = operator::leader(&world, 0).ok_or("no leader")?.0 % 3 + 1;
+        let health = world.running()[&follower].fleet.health().clone();
+        let fails = || health.symptoms().iter().any(|it| it.work == Work::Copy);
+        world.wait_until(20 * second, "a keeper that answers", |_| !fails())?;
+        (4..=9).for_each(|id| world.net.cut(relay::address(follower), relay::address(id)));
+        world.wait_until(20 * second, "a missed report", |_| fails())?;
         world.go_on(2 * second)?;
-        assert!(!fleet.health().is_unreliable(Work::Copy), "the follower defers mail");
+        assert!(!health.is_unreliable(Work::Copy), "the follower defers mail");
         // The same fault is a problem once it has lasted by itself.
-        world.wait_until(5 * second, "a problem", |_| fleet.health().is_unreliable(Work::Copy))?;
+        world.wait_until(10 * second, "a problem", |_| health.is_unreliable(Work::Copy))?;
         Ok(judge::Summary::default())
     };
-    seeded(1, script).unwrap();
+    for is_forced in [false, true] {
+        seeded(1, move || script(is_forced)).unwrap();
+    }
 }
 
 #[test]
