@@ -7,7 +7,7 @@ use holdfast_control::admin::calls::Item;
 use holdfast_control::admin::fleet::{RemoveCluster, ShowFleet, TakeOver};
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
 use holdfast_core::queue::fleet::Cell;
-use holdfast_core::text::{counted, exact_duration};
+use holdfast_core::text::{counted, exact_duration, measured_duration};
 
 use super::access::Access;
 use super::fleet_asking::{answering, any_cluster, ask, cluster_named, in_parallel};
@@ -145,8 +145,9 @@ pub(super) fn run_alone(name: &str, yes: bool, dry_run: bool, given: &Access) ->
         );
         if let Some(other) = status.others(own).find(|it| it.is_working()) {
             anyhow::bail!(
-                "{own} hears {}, so it is not the last datacenter; see `holdfast fleet status`",
-                other.name
+                "{own} heard {} {} ago, so it may not be the last datacenter; see `holdfast fleet status`",
+                other.name,
+                measured_duration(other.heard_ms.unwrap_or(0))
             );
         }
         takeovers.extend(status.others(own).map(|it| (at.clone(), it.name.clone())));

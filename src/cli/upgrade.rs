@@ -209,7 +209,8 @@ fn print(status: &Status, plan: &Plan) {
             ..=2 => ("one datacenter at a time", plan.other_clusters.join(" and ")),
             _ => ("cell by cell in this order", plan.other_clusters.join(", ")),
         };
-        println!("\nstill to upgrade, {order}: {names}; new features wait for all");
+        let features = if level < NEWEST { "; new features wait for all" } else { "" };
+        println!("\nstill to upgrade or to hear from, {order}: {names}{features}");
     }
     match (plan.remaining.last(), plan.raises_level) {
         _ if status.level_held => println!(
