@@ -3,7 +3,7 @@
 //! A log is a few bounded rings, one for each [`Topic`], so routine edits, looks and refusals never
 //! push out changes to relays, people or keys. Entries are named by inverted time, newest first.
 //! They are written without a read and conflict with nothing. After an hour they are
-//! [packed](super::history) into [blocks](super::activity_block).
+//! [packed](super::history) into blocks (`activity_block`).
 //!
 //! Staff and resellers have a second log that only US persons read. It takes all that these do,
 //! except changes to people: their logins and requests may concern restricted customers.

@@ -1,6 +1,6 @@
 //! Runs each benchmark with one program, and writes the tables into `docs/reference/benchmarks.md`.
 //!
-//! The page marks a table's place with a line `<!-- figures: NAME -->` and a line [`END`]. Each
+//! The page marks a table's place with a line `<!-- figures: NAME -->` and a line `<!-- end -->`. Each
 //! benchmark's output is kept under the program's checksum, so a run that was stopped can go on.
 //!
 //! `--only NAME` measures one table anew. Each benchmark's command is printed, and also runs with

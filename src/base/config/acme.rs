@@ -23,7 +23,7 @@ pub struct AcmeSection {
     pub key_file: PathBuf,
     /// Further authorities to trust for the connection to `directory`.
     pub ca: PathBuf,
-    /// The address for challenges; [`AcmeSection::address`] applies the default.
+    /// The address for challenges; `AcmeSection::address` applies the default.
     pub listen: Option<SocketAddr>,
 }
 

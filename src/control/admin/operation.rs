@@ -101,7 +101,7 @@ pub type ActivityEntry = (String, String, Topic);
 pub enum Activity {
     /// Nothing, because it changes nothing of a customer's.
     None,
-    /// It acts through [`Context::caller`], whose transactions write their own entries.
+    /// It acts through `Context::caller`, whose transactions write their own entries.
     ByCaller,
     /// These entries, once it has succeeded.
     Entries(Vec<ActivityEntry>),

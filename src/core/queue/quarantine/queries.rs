@@ -44,7 +44,7 @@ impl Queue {
         [&self.messages, &self.copies].iter().filter_map(|it| it.index().owners(after).next()).min().cloned()
     }
 
-    /// As [`Queue::next_holder`], for all cells.
+    /// As [`Queue::next_owner`], for all cells.
     pub fn next_owner_in_fleet(&self, after: &QuarantineOwner) -> Option<QuarantineOwner> {
         let mut later = self.quarantine_elsewhere.range((Bound::Excluded(after), Bound::Unbounded));
         self.next_owner(after).into_iter().chain(later.next().map(|(it, _)| it.clone())).min()

@@ -1,7 +1,7 @@
 //! Pure. Judges a drill's history. A promise without evidence is unchecked, never kept.
 //!
 //! The test mail can show that a promise was kept. Customers' mail can break a promise too, but a
-//! cluster may have none. [`Judge::not_shown`] lists all that the drill could not show, either way.
+//! cluster may have none. `Judge::not_shown` lists all that the drill could not show, either way.
 //!
 //! The checks have these names in JSON, and are broken if:
 //!
