@@ -154,6 +154,19 @@ mod tests {
     }
 
     #[test]
+    fn p7_a_withdrawal_from_before_the_start_of_delivery_counts_in_its_term() {
+        let mut w = World::new();
+        w.accept(1, 1);
+        w.term = 2;
+        w.accept(2, 1);
+        (1..=3).for_each(|n| assert!(w.queue.admit(&Command::Withdraw { id: id(n) }.encode()).is_ok()));
+        w.queue.forget_withdrawals_before(Term(2));
+        w.queue.begin_change_feed();
+        w.accept(3, 1);
+        assert_eq!([1, 2, 3].map(|n| w.queue.mark_opened(id(n)).is_some()), [true, false, false]);
+    }
+
+    #[test]
     fn p7_what_is_being_withdrawn_is_not_opened_and_what_is_opened_not_withdrawn() {
         let mut w = World::new();
         w.queue.begin_change_feed();

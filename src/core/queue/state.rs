@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_cluster::{LogIndex, RowSource};
+use holdfast_cluster::{LogIndex, RowSource, Term};
 
 use super::answer::CommandResult;
 use super::backlog::Backlog;
@@ -310,7 +310,15 @@ impl Queue {
     pub fn begin_change_feed(&mut self) {
         self.feed = Some(ChangeFeed::new(self.messages.waiting(), self.now()));
         self.opened.clear();
-        self.withdrawing.clear();
+    }
+
+    /// Forgets the withdrawals that can no longer succeed, because their messages are older than `term`.
+    ///
+    /// The others still bar delivery: a leader with slow disks admits them before it begins to deliver.
+    pub fn forget_withdrawals_before(&mut self, term: Term) {
+        let mut withdrawing = std::mem::take(&mut self.withdrawing);
+        withdrawing.retain(|id| self.message(*id).is_none_or(|message| message.accepted.0 == term.0));
+        self.withdrawing = withdrawing;
     }
 
     /// Sets whether the cluster's disks have room for new mail. Applies while this node leads.

@@ -64,6 +64,7 @@ impl<'a> LeaderLoop<'a> {
     pub(crate) async fn run(mut self, retry_requests: &watch::Sender<BTreeSet<MessageId>>, pulse: &Pulse) {
         let cluster = &self.context.cluster;
         let leadership = self.leadership;
+        lock(&self.context.queue).forget_withdrawals_before(leadership.term);
         lock(&self.context.queue).begin_change_feed();
         let mut applied = cluster.applied();
         let mut ticks = tokio::time::interval(TICK_INTERVAL);
