@@ -46,16 +46,20 @@ fn left(run: u32) -> Vec<String> {
 }
 
 /// The files in shared memory that belong to the processes in `made`. Other tests have such files too.
-fn clocks_of(made: &[String]) -> Vec<String> {
+///
+/// One of the `earlier` files may bear a process id that was used again.
+fn clocks_of(made: &[String], earlier: &BTreeSet<String>) -> Vec<String> {
     let endings =
         Vec::from_iter(made.iter().filter_map(|it| Some(format!("_{}", it.strip_prefix("process ")?))));
-    names("/dev/shm").into_iter().filter(|name| endings.iter().any(|ending| name.ends_with(ending))).collect()
+    let is_theirs = |name: &&String| endings.iter().any(|ending| name.ends_with(ending));
+    names("/dev/shm").difference(earlier).filter(is_theirs).cloned().collect()
 }
 
 /// Ends a run like this by a signal as soon as something is broken.
 fn interrupt(nemesis: &str, signal: &str, more: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let before = (names("/sys/class/net"), names("/run/netns"));
+    let earlier_clocks = names("/dev/shm");
     let mut command = harness();
     command.args([
         "run",
@@ -87,7 +91,7 @@ fn interrupt(nemesis: &str, signal: &str, more: &[&str]) {
     let mut rest = Vec::new();
     let gone = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         wait_for("everything to be gone", Duration::from_secs(20), || {
-            rest = [left(child.id()), clocks_of(&made)].concat();
+            rest = [left(child.id()), clocks_of(&made, &earlier_clocks)].concat();
             rest.is_empty()
         });
     }));
