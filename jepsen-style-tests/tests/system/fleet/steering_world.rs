@@ -193,14 +193,16 @@ impl World {
 
     /// Does the same after these datacenters have `returned` from the dark.
     ///
-    /// A sender with an old DNS answer can reach one before it has a keeper again. It must then defer.
+    /// A sender with an old DNS answer can reach one before it has a keeper again, or before its nodes
+    /// trust their links again. It must then defer.
     pub fn finish_after_return(self, at: &str, returned: &[&str]) {
         let availability = self.fleet.availability_until_now(at, self.began);
         assert_eq!(availability.unavailable_s, 0, "{availability:?}");
         let theirs = self.public(returned);
         let mut deferred = self.finish().deferred;
         let is_theirs = |line: &str| theirs.iter().any(|ip| line.contains(&format!("[{ip}]")));
-        deferred.retain(|line| !(is_theirs(line) && line.contains("no second datacenter")));
+        let reasons = ["no second datacenter", "replication is slow"];
+        deferred.retain(|line| !(is_theirs(line) && reasons.iter().any(|it| line.contains(it))));
         assert!(deferred.is_empty(), "{deferred:#?}");
     }
 }
