@@ -68,7 +68,8 @@ fn follow(nodes: &Nodes, title: &str) {
 fn on_machine(id: u64, command: &str) -> String {
     let command = command.replace("node-1", &format!("node-{id}")).replace("/etc/", &format!("mx{id}/"));
     let command = command.replace("/var/lib/holdfast", &format!("data/node-{id}"));
-    let command = command.replace("chgrp -R holdfast", "chgrp -R $(id -g)");
+    // Only the package makes that group.
+    let command = command.replace("chgrp -R holdfast", "test -d");
     if command.contains("holdfast install") { format!("{command} --dir mx{id}/holdfast") } else { command }
 }
 
