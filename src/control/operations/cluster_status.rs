@@ -110,7 +110,7 @@ pub struct MemberStatus {
     pub status: Option<NodeStatus>,
     /// The last index that the member has synced. Only the leader knows it.
     pub matched_index: Option<u64>,
-    /// True if the member knows a leader and is not recovering.
+    /// True if the member knows a leader, and is neither starting nor recovering.
     pub is_healthy: bool,
     /// The reason why the member takes no mail, if one is known.
     pub why_not: Option<NotAccepting>,
@@ -138,12 +138,16 @@ impl MemberStatus {
 
     fn new(cluster: &ClusterReport, id: u64, (member, report): (Member, Option<NodeReport>)) -> MemberStatus {
         let is_recovering = report.as_ref().is_some_and(|report| report.role == RECOVERING);
-        let is_healthy = report.as_ref().is_some_and(|report| report.leader.is_some()) && !is_recovering;
+        // A node answers its peers from the moment that it has read its log, long before it may serve.
+        let is_starting = report.as_ref().is_some_and(|report| report.status_extension.is_empty());
+        let knows_leader = report.as_ref().is_some_and(|report| report.leader.is_some());
+        let is_healthy = knows_leader && !is_recovering && !is_starting;
         let status = report.as_ref().and_then(NodeStatus::of);
         let why_not = match &status {
             _ if report.is_none() => Some(NotAccepting::Unreachable),
             _ if cluster.leader.is_none() => Some(NotAccepting::NoLeader),
             _ if is_recovering => Some(NotAccepting::Recovering),
+            _ if is_starting => Some(NotAccepting::Starting),
             Some(status) if status.drained => Some(NotAccepting::OutOfService),
             Some(status) => status.why_not.clone(),
             None => None,
@@ -328,4 +332,18 @@ fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {
         .chain(drift(&statuses))
         .chain(facts.misplaced(&members))
         .collect()
+}
+
+#[test]
+fn a_member_is_neither_healthy_nor_accepting_before_it_has_a_status() {
+    let judge = |status_extension| {
+        let cluster = ClusterReport { leader: Some(1), ..ClusterReport::default() };
+        let report = NodeReport { leader: Some(1), status_extension, ..NodeReport::default() };
+        let member = Member { address: String::new(), admin: String::new(), placement: Default::default() };
+        let member = MemberStatus::new(&cluster, 2, (member, Some(report)));
+        (member.is_healthy, member.why_not)
+    };
+    assert_eq!(judge(Vec::new()), (false, Some(NotAccepting::Starting)));
+    assert_eq!(judge(NodeStatus::default().encode()), (true, None));
+    assert_eq!(judge(b"another version's format".to_vec()), (true, None));
 }
