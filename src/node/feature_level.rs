@@ -18,6 +18,7 @@ use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Cluster, Fence};
 use holdfast_control::operations::datacenters::facts::ClusterFacts;
 use holdfast_control::operations::node_status::NodeStatus;
+use holdfast_control::operations::upgrade_hold;
 use holdfast_core::queue::feature_level::{NEWEST, OLDEST, TAGS};
 use holdfast_core::queue::fleet::FleetTable;
 use holdfast_core::queue::tagged::Tags;
@@ -64,6 +65,10 @@ pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, fleet: Fleet
         }
         let Some(term) = job.leading() else { continue };
         let report = cluster.report().await;
+        // A hold may have begun after the first members reported, and before the last one started.
+        if upgrade_hold::is_held(&lock(&queue)) {
+            continue;
+        }
         // An unreachable member knows nothing, because it may return with an older version.
         let members = report.nodes.keys().map(|id| NodeStatus::of_member(&report, *id).unwrap_or_default());
         let (clusters, heard) =
