@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::traffic::{ALIAS, FULL};
+use super::traffic::{ALIAS, FULL, Kind, Letter};
 use crate::fleet::{Fleet, PATIENCE, polled};
 use crate::panel::filter::write_lessons;
 use crate::panel::smarthost::Login;
@@ -160,8 +160,21 @@ impl Customers {
         }
     }
 
+    /// Returns the queue ids in Clinic's quarantine, once it lists the suspicious `letters` or patience has run out.
+    ///
+    /// The list is one node's own, and that node may get a message after its sender got the 250.
+    pub(super) fn wait_quarantined(&self, fleet: &Fleet, at: &str, letters: &[Letter]) -> BTreeSet<String> {
+        let expected = || letters.iter().filter(|it| it.kind == Kind::Suspicious).filter_map(Letter::id);
+        let mut listed = BTreeSet::new();
+        polled(PATIENCE, || {
+            listed = self.quarantined(fleet, at);
+            expected().all(|id| listed.contains(id) || self.recovered.contains(id))
+        });
+        listed
+    }
+
     /// Returns the queue ids in Clinic's quarantine, as its API lists them.
-    pub(super) fn quarantined(&self, fleet: &Fleet, at: &str) -> BTreeSet<String> {
+    fn quarantined(&self, fleet: &Fleet, at: &str) -> BTreeSet<String> {
         let api = fleet.panel().api().on(fleet.number(at, 1));
         let mut ids = BTreeSet::new();
         let mut after = String::new();

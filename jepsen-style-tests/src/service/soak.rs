@@ -102,7 +102,7 @@ pub fn run(options: &mut Options, cells: u64, folder: &Path) -> Option<(History,
     }
     let letters = traffic.stop();
     customers.deliver_again(&trial.fleet, NAMES[0]);
-    let listed = customers.quarantined(&trial.fleet, NAMES[0]);
+    let listed = customers.wait_quarantined(&trial.fleet, NAMES[0], &letters);
     for ids in Vec::from_iter(listed.difference(&customers.recovered).map(String::as_str)).chunks(100) {
         trial.fleet.run(NAMES[0], &format!("quarantine discard {}", ids.join(" ")));
     }
