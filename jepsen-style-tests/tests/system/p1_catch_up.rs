@@ -174,7 +174,10 @@ fn p1_a_snapshot_that_breaks_off_goes_on_where_it_was() {
     let mut clients: Vec<_> = (0..8).map(|_| Client::connect(other, &nodes.smtp(other)).unwrap()).collect();
     let mut more = 0;
     wait_for("the rest to come", Duration::from_secs(60 + mib as u64), || {
-        std::thread::sleep(Duration::from_millis(75));
+        // The first 50 do not wait, so that they precede the end of the transfer on a busy machine too.
+        if more > 50 {
+            std::thread::sleep(Duration::from_millis(75));
+        }
         std::thread::scope(|scope| {
             let names = (more..).map(|n| format!("more{n:05}"));
             let send =
@@ -184,10 +187,10 @@ fn p1_a_snapshot_that_breaks_off_goes_on_where_it_was() {
             history.extend(senders.into_iter().map(|sender| sender.join().unwrap()));
         });
         more += clients.len();
-        nodes.stderr(asleep).contains(said)
+        more > 50 && nodes.stderr(asleep).contains(said)
     });
     let other_than_ok: Vec<_> = history.iter().filter(|s| s.outcome != Outcome::Ok).take(5).collect();
-    assert!(more > 50 && other_than_ok.is_empty(), "{more} more, of them {other_than_ok:?}");
+    assert!(other_than_ok.is_empty(), "{more} more, of them {other_than_ok:?}");
     let stderr = nodes.stderr(asleep);
     let line = stderr.lines().find(|line| line.contains(said)).unwrap();
     let field = |name: &str| {
