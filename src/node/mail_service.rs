@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -54,6 +55,8 @@ pub struct MailService {
     pub(super) delivery: Arc<DeliveryEngine>,
     pub(super) listeners: ListenerFactory,
     pub(super) steering: Arc<Steering>,
+    /// True once the SMTP ports take connections. Until then the node's status says that it starts.
+    is_listening: Arc<AtomicBool>,
     /// Tasks that hand leadership over. A stop aborts them, so that they cannot resume delivery.
     leadership_tasks: [tokio::task::JoinHandle<()>; 2],
 }
@@ -123,7 +126,16 @@ impl MailService {
         let listed = Arc::new(Reloadable::new(Listed::Undecided));
         let readiness =
             Readiness { admission, intake, from_peers, sessions, listed, handicap: Arc::default() };
-        publish_status(&cluster, &delivery, &readiness, background.clone(), facts, steering.clone());
+        let is_listening = Arc::<AtomicBool>::default();
+        publish_status(
+            &cluster,
+            &delivery,
+            &readiness,
+            background.clone(),
+            facts,
+            steering.clone(),
+            is_listening.clone(),
+        );
         let state = (cluster.clone(), queue.clone(), handles.fleet.clone());
         background.start("feature_level", RunsOn::Leader, &state, |(cluster, queue, fleet), job| {
             feature_level::run(cluster, queue, fleet, job)
@@ -153,6 +165,7 @@ impl MailService {
             delivery,
             listeners,
             steering,
+            is_listening,
             leadership_tasks: [when_unfit, when_removed],
         })
     }
@@ -176,6 +189,7 @@ impl MailService {
             };
             bound.push((address, listener.map_err(anyhow::Error::msg)?, context));
         }
+        self.is_listening.store(true, Ordering::Relaxed);
         feature_level::wait_for_first(&self.cluster, &self.queue).await;
         let mut listeners = BTreeMap::new();
         for (address, listener, context) in bound {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_base::background::{Background, BackgroundJob, IDLE_PAUSE, JobState, Topic};
@@ -19,7 +20,7 @@ use holdfast_events::counters::Counters;
 use holdfast_events::maillog::diagnostics;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::receive::intake::Intake;
-use holdfast_relay::receive::not_accepting::Readiness;
+use holdfast_relay::receive::not_accepting::{NotAccepting, Readiness};
 use holdfast_storage::ScrubReport;
 
 use crate::version::version;
@@ -66,6 +67,7 @@ pub(super) fn publish_status(
     background: Background,
     facts: Arc<Reloadable<NodeFileFacts>>,
     steering: Arc<Steering>,
+    is_listening: Arc<AtomicBool>,
 ) {
     let Readiness { admission, intake, sessions, .. } = readiness.clone();
     // Weak references avoid a cycle, because both hold the cluster.
@@ -79,7 +81,11 @@ pub(super) fn publish_status(
         let public = &config.settings.public_addresses;
         let hostname = config.settings.hostname.clone();
         let egress = if public.is_empty() { config.dialer.egress() } else { public.clone() };
-        let why_not = intake.why_not();
+        let why_not = if is_listening.load(Ordering::Relaxed) {
+            intake.why_not()
+        } else {
+            Some(NotAccepting::Starting)
+        };
         let scrub = Some(scrub(&cluster.scrubbed()));
         let (key, other_key_bytes) = cluster.at_rest();
         let at_rest = Some(AtRest { key: key.map(|key| key.to_string()), other_key_bytes });

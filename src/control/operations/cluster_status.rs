@@ -138,8 +138,8 @@ impl MemberStatus {
 
     fn new(cluster: &ClusterReport, id: u64, (member, report): (Member, Option<NodeReport>)) -> MemberStatus {
         let is_recovering = report.as_ref().is_some_and(|report| report.role == RECOVERING);
-        // A node answers its peers from the moment that it has read its log, long before it may serve.
-        let is_starting = report.as_ref().is_some_and(|report| report.status_extension.is_empty());
+        let refusal = report.as_ref().and_then(|report| problems::status_of(report).why_not);
+        let is_starting = refusal == Some(NotAccepting::Starting);
         let knows_leader = report.as_ref().is_some_and(|report| report.leader.is_some());
         let is_healthy = knows_leader && !is_recovering && !is_starting;
         let status = report.as_ref().and_then(NodeStatus::of);
@@ -147,10 +147,8 @@ impl MemberStatus {
             _ if report.is_none() => Some(NotAccepting::Unreachable),
             _ if cluster.leader.is_none() => Some(NotAccepting::NoLeader),
             _ if is_recovering => Some(NotAccepting::Recovering),
-            _ if is_starting => Some(NotAccepting::Starting),
             Some(status) if status.drained => Some(NotAccepting::OutOfService),
-            Some(status) => status.why_not.clone(),
-            None => None,
+            _ => refusal,
         };
         let matched_index = cluster.matched.get(&id).copied();
         let (problems, failing) = Default::default();
@@ -335,7 +333,7 @@ fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {
 }
 
 #[test]
-fn a_member_is_neither_healthy_nor_accepting_before_it_has_a_status() {
+fn a_member_is_neither_healthy_nor_accepting_while_it_starts() {
     let judge = |status_extension| {
         let cluster = ClusterReport { leader: Some(1), ..ClusterReport::default() };
         let report = NodeReport { leader: Some(1), status_extension, ..NodeReport::default() };
@@ -343,7 +341,9 @@ fn a_member_is_neither_healthy_nor_accepting_before_it_has_a_status() {
         let member = MemberStatus::new(&cluster, 2, (member, Some(report)));
         (member.is_healthy, member.why_not)
     };
+    let starting = NodeStatus { why_not: Some(NotAccepting::Starting), ..NodeStatus::default() };
     assert_eq!(judge(Vec::new()), (false, Some(NotAccepting::Starting)));
+    assert_eq!(judge(starting.encode()), (false, Some(NotAccepting::Starting)));
     assert_eq!(judge(NodeStatus::default().encode()), (true, None));
     assert_eq!(judge(b"another version's format".to_vec()), (true, None));
 }

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_base::health::Work;
+use holdfast_base::health::{Symptom, Work};
 use holdfast_base::tls::certificate::Expiry;
-use holdfast_cluster::ClusterReport;
+use holdfast_cluster::{ClusterReport, NodeReport};
 use holdfast_relay::deliver::reach::Stranded;
 use holdfast_relay::receive::not_accepting::NotAccepting;
 
@@ -70,10 +70,16 @@ pub fn is_catching_up(last: u64, newest: u64) -> bool {
 /// Each member's id, with its status if it has answered.
 pub type Statuses = [(u64, Option<NodeStatus>)];
 
-/// Decodes the statuses in `report`. One in an unknown format counts as empty.
+/// Decodes the statuses in `report`.
 pub fn statuses(report: &ClusterReport) -> Vec<(u64, Option<NodeStatus>)> {
-    let all = report.nodes.iter();
-    all.map(|(id, (_, node))| (*id, node.as_ref().map(|it| NodeStatus::of(it).unwrap_or_default()))).collect()
+    report.nodes.iter().map(|(id, (_, node))| (*id, node.as_ref().map(status_of))).collect()
+}
+
+/// Decodes one status. One in an unknown format counts as empty.
+pub(super) fn status_of(node: &NodeReport) -> NodeStatus {
+    // A node answers its peers as soon as it has read its log, and has no status until it has caught up.
+    let why_not = node.status_extension.is_empty().then_some(NotAccepting::Starting);
+    NodeStatus::of(node).unwrap_or_else(|| NodeStatus { why_not, ..NodeStatus::default() })
 }
 
 /// Lists the problems of `members`, ordered by node.
@@ -110,17 +116,22 @@ fn of_node(status: &NodeStatus) -> Vec<(Kind, String)> {
 /// Calls to a silent member are left out, because its silence is the problem.
 fn of_links(members: &Statuses) -> Vec<Problem> {
     let answering = BTreeMap::from_iter(members.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?))));
-    let mut callers = BTreeMap::<u64, BTreeMap<u64, &str>>::new();
+    let mut callers = BTreeMap::<u64, BTreeMap<u64, &Symptom>>::new();
     for (caller, status) in &answering {
         for symptom in status.symptoms.iter().filter(|it| it.is_lasting && it.work == Work::Call) {
             if let Some(called) = symptom.peer.filter(|it| answering.contains_key(it)) {
-                callers.entry(called).or_default().insert(*caller, &symptom.why);
+                callers.entry(called).or_default().insert(*caller, symptom);
             }
         }
     }
     let problem = |node, text| Problem { node, kind: Kind::Failing(Work::Call), text };
-    let of_called = |(called, callers): (u64, BTreeMap<u64, &str>)| {
-        let (first, why) = callers.first_key_value()?;
+    let of_called = |(called, callers): (u64, BTreeMap<u64, &Symptom>)| {
+        let (first, symptom) = callers.first_key_value()?;
+        let mut why = symptom.why.clone();
+        // A node that was restarted twice stays a problem for a while, although its network is sound.
+        if !callers.values().any(|it| it.is_current) {
+            why += "; the latest calls succeeded, so this may end soon";
+        }
         Some(match callers.len() {
             1 => problem(*first, format!("it cannot call node {called}: {why}")),
             _ => problem(
@@ -144,20 +155,21 @@ pub fn name_nodes(ids: &BTreeSet<u64>) -> String {
 
 #[test]
 fn a_failing_call_is_blamed_on_the_node_that_the_failures_share() {
-    use holdfast_base::health::Symptom;
-    let lines = |calls: &[(u64, u64)], silent: u64| {
+    let lines_of = |calls: &[(u64, u64)], silent: u64, is_current| {
         let status = |id| {
             let own = calls.iter().filter(|(caller, _)| *caller == id).map(|(_, called)| Symptom {
                 work: Work::Call,
                 peer: Some(*called),
                 why: "late".into(),
-                is_current: true,
+                is_current,
                 is_lasting: true,
             });
             (id != silent).then(|| NodeStatus { symptoms: own.collect(), ..NodeStatus::default() })
         };
         Vec::from_iter(list(&[1, 2, 3].map(|id| (id, status(id)))).iter().map(Problem::line))
     };
+    let lines = |calls, silent| lines_of(calls, silent, true);
+    assert!(lines_of(&[(2, 1)], 0, false)[0].contains("late; the latest calls succeeded"));
     assert_eq!(lines(&[(2, 1), (3, 1)], 0), ["node 1: nodes 2 and 3 cannot call it: late"]);
     assert_eq!(lines(&[(2, 1)], 0), ["node 2: it cannot call node 1: late"]);
     assert_eq!(lines(&[(2, 1), (3, 1)], 1), ["node 1 does not answer"]);
