@@ -227,10 +227,7 @@ impl Operations {
         let queue = self.queue_status(leader.as_ref()).await;
         let members = MemberStatus::all(&report);
         let stranded = leader.as_ref().map(|leader| leader.reach.stranded.clone()).unwrap_or_default();
-        let why_not = self.readiness.why_not_cluster(match report.leader {
-            Some(_) => leader.and_then(|leader| leader.why_not),
-            None => Some(NotAccepting::NoLeader),
-        });
+        let why_not = self.readiness.why_not_cluster(refusal_of_leader(report.leader, leader, is_stale));
         let fleet = FleetHealth::of(&lock(&self.queue));
         let none_accepts = !members.iter().any(MemberStatus::is_accepting);
         let capacity = self.capacity();
@@ -330,6 +327,34 @@ fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {
         .chain(drift(&statuses))
         .chain(facts.misplaced(&members))
         .collect()
+}
+
+/// Returns the reason why the `leader`, whose status this is, keeps the whole cluster from taking mail.
+fn refusal_of_leader(
+    leader: Option<u64>,
+    status: Option<NodeStatus>,
+    is_stale: bool,
+) -> Option<NotAccepting> {
+    match (leader, status) {
+        (None, _) => Some(NotAccepting::NoLeader),
+        // After a start, a node names the leader that it remembers, which may be gone.
+        (Some(_), None) => is_stale.then_some(NotAccepting::NoLeader),
+        // A leader takes the others' mail before its own ports are open.
+        (Some(_), Some(status)) => status.why_not.filter(|why| *why != NotAccepting::Starting),
+    }
+}
+
+#[test]
+fn a_leader_that_is_only_remembered_takes_no_mail() {
+    let refusing = |why| Some(NodeStatus { why_not: Some(why), ..NodeStatus::default() });
+    assert_eq!(refusal_of_leader(None, None, true), Some(NotAccepting::NoLeader));
+    assert_eq!(refusal_of_leader(Some(2), None, true), Some(NotAccepting::NoLeader));
+    assert_eq!(refusal_of_leader(Some(2), None, false), None);
+    assert_eq!(refusal_of_leader(Some(2), refusing(NotAccepting::Starting), false), None);
+    assert_eq!(
+        refusal_of_leader(Some(2), refusing(NotAccepting::DiskFull), false),
+        Some(NotAccepting::DiskFull)
+    );
 }
 
 #[test]
