@@ -19,6 +19,8 @@ use crate::customers::context::Service;
 
 /// Pause between two looks for outages.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+/// Least pause for each customer of a round. During a fault of our own, each round has all of them.
+const PAUSE_PER_CUSTOMER: Duration = Duration::from_millis(3);
 const CALL_INTERVAL: Duration = Duration::from_millis(500);
 /// Most calls at once. Each customer has at most one.
 const CALLS_MAX: usize = 64;
@@ -46,8 +48,9 @@ impl Service {
     pub(crate) async fn watch_outages(self: Arc<Self>, job: BackgroundJob) {
         let mut seen = SeenChanges::default();
         let mut due = BTreeSet::new();
+        let mut count = 0;
         loop {
-            job.rest(WATCH_INTERVAL).await;
+            job.rest(WATCH_INTERVAL.max(PAUSE_PER_CUSTOMER * std::mem::take(&mut count))).await;
             if !job.leads() {
                 seen = SeenChanges::default();
                 continue;
@@ -58,6 +61,7 @@ impl Service {
             }
             let faults = self.faults();
             due.extend(self.view(|view| customers_due(view, &mut seen, faults)));
+            count = due.len() as u32;
             for id in std::mem::take(&mut due) {
                 let Some(customer) = CustomerId::parse(&id) else { continue };
                 if let Err(why) = self.look_after(&customer).await {
