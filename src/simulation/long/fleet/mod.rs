@@ -182,12 +182,18 @@ fn p5_a_message_that_meets_the_first_keeper_gets_its_250() {
         world.go_on(2 * second)?;
         operator::found(&mut world, 0)?;
         world.go_on(second)?;
-        let follower = operator::leader(&world, 0).ok_or("no leader")?.0 % 3 + 1;
-        world.nodes[&follower].disk.set_sync_time(2 * second, 3 * second);
+        let leader = operator::leader(&world, 0).ok_or("no leader")?.0;
+        let follower = leader % 3 + 1;
+        // The follower gets no entries, but its own calls to the leader are answered.
+        world.net.drop_calls(relay::address(leader), (relay::address(follower), 0).into());
         operator::add(&mut world, 0, 1)?;
         let number = clients::send_to(&world, follower, 0)?;
+        world.go_on(second)?;
+        let knows_keeper = lock(&world.running()[&follower].queue).fleet().is_some_and(|it| it.has_keepers());
+        assert!(!knows_keeper, "the follower was meant to lag");
+        world.net.mend();
         let is_accepted = |world: &World| lock(&world.ledger).mails[&number].told == Told::Accepted;
-        world.wait_until(20 * second, "a 250 of the slow follower", is_accepted)?;
+        world.wait_until(20 * second, "a 250 of the late follower", is_accepted)?;
         Ok(judge::Summary::default())
     };
     seeded(1, script).unwrap();
