@@ -187,10 +187,12 @@ fn p5_a_message_that_meets_the_first_keeper_gets_its_250() {
         // The follower gets no entries, but its own calls to the leader are answered.
         world.net.drop_calls(relay::address(leader), (relay::address(follower), 0).into());
         operator::add(&mut world, 0, 1)?;
+        let shares =
+            |world: &World, id| lock(&world.running()[&id].queue).fleet().is_some_and(|it| it.shares());
+        world.wait_until(3 * second, "a leader that shares", |world| shares(world, leader))?;
         let number = clients::send_to(&world, follower, 0)?;
         world.go_on(second)?;
-        let knows_keeper = lock(&world.running()[&follower].queue).fleet().is_some_and(|it| it.has_keepers());
-        assert!(!knows_keeper, "the follower was meant to lag");
+        assert!(!shares(&world, follower), "the follower was meant to lag");
         world.net.mend();
         let is_accepted = |world: &World| lock(&world.ledger).mails[&number].told == Told::Accepted;
         world.wait_until(20 * second, "a 250 of the late follower", is_accepted)?;
