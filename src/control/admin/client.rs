@@ -70,7 +70,7 @@ pub fn reason_of(error: &anyhow::Error) -> Reason {
 /// A request that no node answered, with the error at each.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "no node answered:{}\na node opens this port once its cluster has formed; until then its log says why it waits",
+    "no node answered:{}\ncheck that the nodes run; a node opens this port once its cluster has formed; until then its log says why it waits",
     indented(.0)
 )]
 pub struct NoNodeAnswered(Vec<anyhow::Error>);

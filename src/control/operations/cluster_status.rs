@@ -228,6 +228,9 @@ impl Operations {
         let members = MemberStatus::all(&report);
         let stranded = leader.as_ref().map(|leader| leader.reach.stranded.clone()).unwrap_or_default();
         let why_not = self.readiness.why_not_cluster(refusal_of_leader(report.leader, leader, is_stale));
+        // Its lease outlasts the death of its followers by a moment.
+        let leads_alone = report.leader == Some(self.cluster.id()) && !has_majority(&report);
+        let why_not = why_not.or(leads_alone.then_some(NotAccepting::NoQuorum));
         let fleet = FleetHealth::of(&lock(&self.queue));
         let none_accepts = !members.iter().any(MemberStatus::is_accepting);
         let capacity = self.capacity();
@@ -329,6 +332,12 @@ fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {
         .collect()
 }
 
+/// True if most voters have answered.
+fn has_majority(report: &ClusterReport) -> bool {
+    let has_answered = |id: &&u64| report.nodes.get(id).is_some_and(|(_, node)| node.is_some());
+    report.voters.iter().filter(has_answered).count() > report.voters.len() / 2
+}
+
 /// Returns the reason why the `leader`, whose status this is, keeps the whole cluster from taking mail.
 fn refusal_of_leader(
     leader: Option<u64>,
@@ -342,6 +351,19 @@ fn refusal_of_leader(
         // A leader takes the others' mail before its own ports are open.
         (Some(_), Some(status)) => status.why_not.filter(|why| *why != NotAccepting::Starting),
     }
+}
+
+#[test]
+fn only_voters_that_answer_make_a_majority() {
+    let with_answers = |ids: &[u64]| {
+        let member = Member { address: String::new(), admin: String::new(), placement: Default::default() };
+        let node = |id| (id, (member.clone(), ids.contains(&id).then(NodeReport::default)));
+        let nodes = (1..=4).map(node).collect();
+        has_majority(&ClusterReport { voters: [1, 2, 3].into(), nodes, ..ClusterReport::default() })
+    };
+    assert!(with_answers(&[1, 3]));
+    assert!(!with_answers(&[1]));
+    assert!(!with_answers(&[1, 4]));
 }
 
 #[test]
