@@ -40,6 +40,8 @@ use crate::run::nodes::binary;
 use crate::service::site::Site;
 use crate::tools::{is_installed, program, secret};
 
+const PLOT_LEGEND: &str = "Messages a second, relayed to the end. Lines span the turns. \
+    TLS: X25519MLKEM768 for Holdfast, X25519 for Postfix.";
 const FLEET: &str = "Holdfast, nine nodes";
 /// The other systems get this many times fewer messages, so that turns take about as long.
 const FEWER: u64 = 8;
@@ -351,10 +353,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     let files = [
         ("md", table.clone()),
         ("json", format!("{:#}\n", results.json())),
-        (
-            "svg",
-            results.plot(&format!("Messages a second, relayed to the end. Lines span the turns.\n{caption}")),
-        ),
+        ("svg", results.plot(&format!("{PLOT_LEGEND}\n{caption}"))),
     ];
     let write = |(end, text): (&str, String)| std::fs::write(dir.join("compare").with_extension(end), text);
     let written = std::fs::create_dir_all(dir).and_then(|()| files.into_iter().try_for_each(write));

@@ -81,11 +81,11 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
         // queue is reserved for clients that may relay. Remedy: Run `holdfast status`. Free disk
         // space (disks.md), or raise `[queue] messages_max` or `[smtp] receive_memory`.
         RejectReason::Full => Reply::new(452, "4.3.1", "Error: no room, try again later"),
-        // Cause: For all recipients: the node is behind, or the cluster has never had a route. For
-        // unknown recipients only: the node's settings may be outdated, so it defers what it would
-        // refuse. In a fleet, that lasts while a datacenter is unreachable or lost, even after a
-        // takeover. Remedy: Wait for the node. In an empty cluster, add a route or restore a
-        // backup. In a fleet, bring that datacenter back or remove it.
+        // Cause: For all recipients: the node is behind or has had no quorum since its start, or the
+        // cluster has never had a route. For unknown recipients only: the node's settings may be
+        // outdated, so it defers what it would refuse. In a fleet, that lasts while a datacenter is
+        // unreachable or lost, even after a takeover. Remedy: Wait for the node. In an empty cluster,
+        // add a route or restore a backup. In a fleet, bring that datacenter back or remove it.
         RejectReason::RoutesIncomplete => {
             Reply::new(451, "4.3.0", &format!("<{}>: Temporary lookup failure", address_for_log(mailbox)))
         }
