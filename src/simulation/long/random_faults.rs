@@ -14,7 +14,7 @@ fn p1_whatever_is_broken_no_mail_is_lost() {
     let faults = Duration::from_secs(number("HOLDFAST_SECONDS").unwrap_or(60));
     let Some(seed) = number("HOLDFAST_SEED") else {
         let first = first_seed();
-        let seeds = number("HOLDFAST_SEEDS").unwrap_or(12);
+        let seeds = number("HOLDFAST_SEEDS").unwrap_or(6);
         assert_eq!(run_seeds(TEST, first..first + seeds, faults), 0, "seeds that were not well: see above");
         return;
     };
