@@ -16,7 +16,7 @@ use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{faketime, needed, program, wait_for};
 
-/// Nodes that take mail for all zones, and ask this name server.
+/// Nodes that take mail for all zones, and ask this name server twice, as production asks two.
 fn start(nodes: &mut Nodes, server: &str, anchor: &Knot, dnssec: &str) {
     for id in 1..=3 {
         let file = nodes.config(id);
@@ -25,8 +25,7 @@ fn start(nodes: &mut Nodes, server: &str, anchor: &Knot, dnssec: &str) {
         let text =
             text.split("\n[dns]").next().unwrap().replace(&ca, "[delivery]\n").replace("[delivery]\n", &ca);
         let dns = format!(
-            "\n[dns]\nservers = [\"{}\"]\ntrust_anchor = \"{}\"\ndnssec = \"{dnssec}\"\n",
-            server,
+            "\n[dns]\nservers = [\"{server}\", \"{server}\"]\ntrust_anchor = \"{}\"\ndnssec = \"{dnssec}\"\n",
             anchor.anchor().display()
         );
         std::fs::write(&file, text + &dns).unwrap();

@@ -6,7 +6,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `resolvers` | the hickory resolvers and their caches |
+//! | `resolvers`, `race` | the hickory resolvers and their caches; asking several name servers |
 //! | `answer` | aliases, denials and the security status of an answer |
 //! | `unusable_keys` | zones that count as unsigned, because their keys are too short or odd |
 //! | `wording` | failures in plain words |
@@ -19,6 +19,7 @@
 
 pub mod answer;
 pub mod current;
+mod race;
 mod resolvers;
 pub mod reverse;
 pub mod sender_records;
@@ -72,8 +73,8 @@ pub struct Dns {
     plain: Option<CachingResolver<PlainResolver>>,
     /// The machine's hosts file.
     hosts_file: Hosts,
-    /// Applies the machine's hosts file and search list.
-    with_hosts: Option<TokioResolver>,
+    /// Applies the machine's hosts file and search list. One for each name server.
+    with_hosts: Vec<TokioResolver>,
     /// Validates signatures, and marks each record as secure or not.
     validating: Option<CachingResolver<ValidatingResolver>>,
     /// Validates, and also returns bogus answers.
@@ -120,7 +121,7 @@ impl Dns {
         };
         let anchors = Arc::new(anchors);
         let with_hosts = servers.with_hosts();
-        if with_hosts.is_none() {
+        if with_hosts.is_empty() {
             tracing::warn!("no name server is configured");
         }
         let unsigned = settings.unsigned_zones.iter();
@@ -254,7 +255,7 @@ impl Dns {
 
     /// True if any name server is configured.
     pub fn has_servers(&self) -> bool {
-        self.with_hosts.is_some()
+        !self.with_hosts.is_empty()
     }
 
     /// Looks up with validation, unless the settings exempt the name or `auto` finds that
@@ -325,14 +326,17 @@ impl Dns {
             let name = name.to_ascii();
             return crate::stand_ins::look_up(&name).await.inspect(|_| self.trials.note_resolved(&name));
         }
-        let resolver = self.with_hosts.as_ref().ok_or("no name server is configured")?;
-        let found = resolver.lookup_ip(name.clone()).await.map_err(|e| describe(&e))?;
+        if !self.has_servers() {
+            return Err("no name server is configured".into());
+        }
+        let lookups = Vec::from_iter(self.with_hosts.iter().map(|it| it.lookup_ip(name.clone())));
+        let found = race::first_answer(lookups).await.map_err(|e| describe(&e))?;
         self.trials.note_resolved(&found.query().name().to_ascii());
         let (v4, v6) = found.iter().partition(IpAddr::is_ipv4);
         let addresses = interleave_families(vec![v4, v6]);
         if addresses.len() > RECORDS_MAX {
             for kind in [RecordType::A, RecordType::AAAA] {
-                resolver.clear_lookup_cache(name.clone(), kind);
+                self.with_hosts.iter().for_each(|it| it.clear_lookup_cache(name.clone(), kind));
             }
         }
         if addresses.is_empty() { Err("has no address".into()) } else { Ok(addresses) }
@@ -606,14 +610,17 @@ mod tests {
         });
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = by_stream.accept().await {
-                while let Ok(length) = stream.read_u16().await {
-                    let mut query = vec![0; length.into()];
-                    stream.read_exact(&mut query).await.unwrap();
-                    counted.fetch_add(1, Ordering::SeqCst);
-                    let said = said(&query, true);
-                    stream.write_u16(said.len() as u16).await.unwrap();
-                    stream.write_all(&said).await.unwrap();
-                }
+                let counted = counted.clone();
+                tokio::spawn(async move {
+                    while let Ok(length) = stream.read_u16().await {
+                        let mut query = vec![0; length.into()];
+                        stream.read_exact(&mut query).await.unwrap();
+                        counted.fetch_add(1, Ordering::SeqCst);
+                        let said = said(&query, true);
+                        stream.write_u16(said.len() as u16).await.unwrap();
+                        stream.write_all(&said).await.unwrap();
+                    }
+                });
             }
         });
         address
@@ -648,11 +655,29 @@ mod tests {
         assert_eq!(counted.load(Ordering::SeqCst) - before, 4, "once more by TCP each time");
     }
 
+    #[tokio::test]
+    async fn an_answer_that_needs_tcp_arrives_whatever_a_second_server_does() {
+        let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let good = counting(Arc::default()).await;
+        let closed = SocketAddr::from(([127, 0, 0, 1], 1));
+        for other in [counting(Arc::default()).await, silent.local_addr().unwrap(), closed] {
+            for servers in [[good, other], [other, good]] {
+                let servers = servers.map(|it| it.to_string()).into();
+                let dns =
+                    Dns::new(&Settings { servers, dnssec: Dnssec::Off, ..Settings::default() }).unwrap();
+                let found = dns.lookup_plain("large.example", RecordType::A).await;
+                assert_eq!(found.unwrap().records.len(), RECORDS_MAX, "beside {other}");
+                assert!(dns.addresses("large.example").await.is_ok(), "beside {other}");
+            }
+        }
+    }
+
     /// RFC 7672 §2.1.1: SERVFAIL for the keys does not prove stripped signatures. Mail would
     /// otherwise go without DANE for a minute.
     #[tokio::test]
     async fn servfail_for_the_keys_does_not_turn_validation_off() {
-        let servers = vec![counting(Arc::default()).await.to_string()];
+        let servers =
+            [counting(Arc::default()).await, counting(Arc::default()).await].map(|it| it.to_string()).into();
         let dns = Dns::new(&Settings { servers, ..Settings::default() }).unwrap();
         std::assert_matches!(
             dns.lookup_checked("fails.example", RecordType::A).await,

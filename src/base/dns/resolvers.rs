@@ -17,10 +17,11 @@ use hickory_resolver::system_conf::read_system_conf;
 use hickory_resolver::{NameServerPool, PoolContext, TlsConfig, TokioResolver};
 
 use super::answer::RECORDS_MAX;
+use super::race::Race;
 use crate::config::{DnsSection as Settings, name_server};
 
 /// Queries the name servers, without a cache.
-pub(super) type PlainResolver = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
+pub(super) type PlainResolver = RetryDnsHandle<Race>;
 
 /// Validates answers, and also returns those that fail.
 pub(super) type ValidatingResolver = DnssecDnsHandle<PlainResolver>;
@@ -105,13 +106,18 @@ impl NameServers {
         )
     }
 
-    /// Builds a resolver that applies the machine's hosts file.
-    pub(super) fn with_hosts(&self) -> Option<TokioResolver> {
-        let (config, options) = self.0.clone()?;
-        let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-        *builder.options_mut() = options;
-        builder.options_mut().cache_size = CACHED_ANSWERS_MAX;
-        builder.build().ok()
+    /// Builds one resolver for each name server, which applies the machine's hosts file.
+    pub(super) fn with_hosts(&self) -> Vec<TokioResolver> {
+        let Some((config, options)) = &self.0 else { return Vec::new() };
+        let build = |server: &NameServerConfig| {
+            let mut config = config.clone();
+            config.name_servers = vec![server.clone()];
+            let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
+            *builder.options_mut() = options.clone();
+            builder.options_mut().cache_size = CACHED_ANSWERS_MAX;
+            builder.build().ok()
+        };
+        config.name_servers.iter().filter_map(build).collect()
     }
 
     /// Builds a resolver without validation that caches `answers` answers. The hosts file is
@@ -143,8 +149,9 @@ impl NameServers {
         let Some((config, options)) = self.0.clone() else { return Ok(None) };
         let attempts = options.attempts;
         let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
-        let pool = NameServerPool::from_config(config.name_servers, context, TokioRuntimeProvider::default());
-        Ok(Some(RetryDnsHandle::new(pool, attempts)))
+        let pool =
+            |server| NameServerPool::from_config([server], context.clone(), TokioRuntimeProvider::default());
+        Ok(Some(RetryDnsHandle::new(Race(config.name_servers.into_iter().map(pool).collect()), attempts)))
     }
 
     /// Builds a [`ValidatingResolver`] without a cache of answers.
