@@ -15,6 +15,7 @@ use holdfast_base::tls::cluster_ca::{Authority, write_new};
 use holdfast_control::admin::answers::members::NodeSettings;
 use holdfast_control::admin::client::{Target, peers_of, reason_of};
 use holdfast_control::admin::node::{ShowPeers, ShowSettings, ShowStatus};
+use holdfast_tools::pki::bundle::{NODE_FILE, read as read_bundle};
 use serde::Serialize;
 use serde_json::json;
 
@@ -98,8 +99,12 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
         Some(_) => format!("node {} ({member})", model.node),
         None => access.config.display().to_string(),
     };
-    let template = Template::new(&model.text, &peers, *id, &host)?;
+    let mut template = Template::new(&model.text, &peers, *id, &host)?;
     let own = template.peer(placement(new, &peers)?);
+    let is_replaced = |peer: &&PeerSection| Some(peer.id) == new.in_place_of && peer.address == own.address;
+    if let Some(former) = peers.iter().chain(&listed).find(is_replaced) {
+        template.keep_hostname(former.id, former_node_file(&access.config, former.id).as_deref())?;
+    }
     let replaced = peers.extract_if(.., |peer| Some(peer.id) == new.in_place_of).next();
     let is_taken = peers.iter().any(|peer| peer.address == own.address);
     ensure!(!is_taken, "a member is at {} already: name another --host", own.address);
@@ -207,6 +212,13 @@ fn needed_files(mut config: Config, model: &NodeSettings) -> anyhow::Result<Vec<
         is_socket: sockets.contains(path),
     });
     Ok(needed.collect())
+}
+
+/// Reads the file of node `id` that `init` or `node new` has left beside the operator's `config`.
+fn former_node_file(config: &Path, id: u64) -> Option<String> {
+    let file = config.with_file_name(format!("node-{id}.toml"));
+    let in_bundle = || read_bundle(&file.with_extension("tar")).ok()?.remove(NODE_FILE);
+    std::fs::read_to_string(&file).ok().or_else(in_bundle)
 }
 
 fn placement(new: &NewNode, members: &[PeerSection]) -> anyhow::Result<PlacementLabels> {

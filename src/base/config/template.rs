@@ -19,6 +19,8 @@ pub struct Template<'a> {
     table: Table,
     id: u64,
     host: &'a str,
+    /// The name of the node whose machine the new one takes over.
+    hostname: Option<String>,
 }
 
 impl<'a> Template<'a> {
@@ -26,7 +28,21 @@ impl<'a> Template<'a> {
     pub fn new(text: &str, members: &[PeerSection], id: u64, host: &'a str) -> anyhow::Result<Template<'a>> {
         let mut member: Config = toml::from_str(text)?;
         member.cluster.peers.splice(..0, members.iter().cloned());
-        Ok(Template { member, table: toml::from_str(text)?, id, host })
+        Ok(Template { member, table: toml::from_str(text)?, id, host, hostname: None })
+    }
+
+    /// Keeps the name that DNS has for the machine of node `former`. That is the one in its node
+    /// file `text`, or else the one that `init` gives that node.
+    ///
+    /// # Errors
+    /// If `text` is no node file.
+    pub fn keep_hostname(&mut self, former: u64, text: Option<&str>) -> anyhow::Result<()> {
+        let id = std::mem::replace(&mut self.id, former);
+        let derived = self.adapted("hostname", &self.member.smtp.hostname);
+        self.id = id;
+        let known = text.map(toml::from_str::<Config>).transpose()?;
+        self.hostname = Some(known.map_or(derived, |config| config.smtp.hostname));
+        Ok(())
     }
 
     fn member_host(&self) -> &str {
@@ -125,6 +141,11 @@ impl<'a> Template<'a> {
             return SocketAddr::new(ip, self.port(listen.port())).to_string();
         }
         match text {
+            _ if key == "hostname"
+                && let Some(kept) = &self.hostname =>
+            {
+                kept.clone()
+            }
             _ if cluster.ca.as_os_str() == text => "pki/ca.crt".into(),
             _ if cluster.key.as_os_str() == text && key.ends_with("key") => format!("pki/node-{id}.key"),
             _ if cluster.cert.as_os_str() == text => format!("pki/node-{id}.crt"),
@@ -136,5 +157,20 @@ impl<'a> Template<'a> {
                 text.replace(&format!("node-{}", self.member.node.id), &format!("node-{id}"))
             }),
         }
+    }
+}
+
+#[test]
+fn a_node_on_a_former_nodes_machine_keeps_its_name() {
+    let file = |name: &str| {
+        let text = include_str!("../../../config/node-1.toml").replace("mx1.example.org", name);
+        text + "\n[authentication]\ndomain = \"mx.example\"\n"
+    };
+    let former = file("mail.example");
+    for (known, name) in [(None, "la-3.mx.example"), (Some(&*former), "mail.example")] {
+        let mut template = Template::new(&file("la-1.mx.example"), &[], 4, "192.0.2.3").unwrap();
+        template.keep_hostname(3, known).unwrap();
+        let text = template.node_file(&[template.peer(template.member.node.placement.clone())]).unwrap();
+        assert_eq!(toml::from_str::<Config>(&text).unwrap().smtp.hostname, name);
     }
 }
