@@ -1,6 +1,7 @@
 //! Starts a node, in this order:
 //!
-//! 1. Open the log, salvaging it if damaged, and restore the last checkpoint.
+//! 1. Set the log aside if its history gave way. Open it, salvaging it if damaged, and restore the
+//!    last checkpoint.
 //! 2. Answer peers, and ask them whether this node was removed or has lost writes.
 //! 3. Negotiate the first formation, if the node is empty.
 //! 4. Start Raft and apply the entries known to be committed.
@@ -21,6 +22,7 @@ use openraft::{Config, SnapshotPolicy};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::cluster::{Cluster, ClusterShared};
+use crate::history::{comparison, set_aside};
 use crate::limits::APPEND_ENTRIES_MAX;
 use crate::machine::StateMachine;
 use crate::net::Listener;
@@ -31,7 +33,6 @@ use crate::peer::server::serve;
 use crate::placement::Member;
 use crate::placement::wait::PlacementWaiter;
 use crate::quorum_contact::QuorumContact;
-use crate::raft::log_store::LogStore;
 use crate::raft::state_machine_adapter::{Raft, StartupBodies, StateMachineAdapter};
 use crate::raft::types::position;
 use crate::recovery::fencing::{RecoveryFence, is_marked_removed};
@@ -136,7 +137,11 @@ async fn boot(
         .map_err(|error| StartError::Listen { address: settings.listen.clone(), error })?;
     let config = raft_config(&settings);
     let mut node = StartingNode::new(settings, machine, began)?;
+    let disk = node.settings.disk.clone();
+    let failed = |error| OpenError::Io { what: format!("setting the log in {} aside", disk.name()), error };
+    set_aside::move_log(&disk).map_err(failed)?;
     let (log, recovered) = node.open_log().await?;
+    set_aside::hold_back(&*disk, &log).await.map_err(failed)?;
     let Recovered { pristine, ambiguous_tail, summarized, folded, .. } = recovered;
     if summarized + folded > 0 {
         let took_ms = clock::now().duration_since(began).as_millis() as u64;
@@ -248,6 +253,8 @@ impl StartingNode {
             inbound: Default::default(),
             shared_settings: settings.shared_settings.clone(),
             moves: Mutex::default(),
+            file_addresses: std::mem::take(&mut settings.file_addresses),
+            history: Arc::default(),
             kept_bodies: Default::default(),
             forwarders: Default::default(),
             is_routine: settings.is_routine,
@@ -289,12 +296,19 @@ impl StartingNode {
         recovered: Recovered,
     ) -> Result<(Cluster, BTreeMap<u64, String>), StartError> {
         let StartingNode { settings, machine, began, local, fence, mut peers } = self;
-        let ClusterSettings { id, members: configured, disk, index, reserve_bytes, election_ms, .. } =
-            settings;
+        let ClusterSettings {
+            id, members: configured, disk, index, reserve_bytes, election_ms, on_fork, ..
+        } = settings;
         let rows = Arc::new(Rows::new(log.clone(), Some(index), reserve_bytes));
-        let (state_machine, applied) =
-            StateMachineAdapter::restore(machine.clone(), log.clone(), rows.clone(), recovered.checkpoint)
-                .map_err(StartError::State)?;
+        let history = local.history.clone();
+        let (state_machine, applied) = StateMachineAdapter::restore(
+            machine.clone(),
+            log.clone(),
+            rows.clone(),
+            history,
+            recovered.checkpoint,
+        )
+        .map_err(StartError::State)?;
         // The membership in the log overrides the node file.
         let (startup_members, logged) = members_of_log(&log, &state_machine).await;
         let members = if logged.is_empty() { &configured } else { &logged };
@@ -309,6 +323,9 @@ impl StartingNode {
             log,
             disk,
             fence,
+            dispute: Mutex::default(),
+            has_given_way: AtomicBool::new(false),
+            on_fork,
             has_one_voter: AtomicBool::new(false),
             rows,
             machine,
@@ -361,7 +378,7 @@ async fn members_of_log(
     log: &Arc<Log>,
     state_machine: &StateMachineAdapter,
 ) -> (Option<KnownMembers>, BTreeMap<u64, Member>) {
-    let mut store = LogStore::new(log.clone());
+    let mut store = state_machine.log_store();
     let mut machine = state_machine.clone();
     let found = openraft::storage::StorageHelper::new(&mut store, &mut machine).get_membership().await;
     let Ok(found) = found else { return (None, state_machine.members()) }; // Repaired later.
@@ -402,7 +419,7 @@ async fn start_raft(
     let inner = &cluster.inner;
     let config = config.validate().map_err(|e| StartError::State(format!("consensus settings: {e}")))?;
     let network = RaftTransport { local: inner.local.clone() };
-    let store = LogStore::new(inner.log.clone());
+    let store = inner.state_machine.log_store();
     let raft = Raft::new(inner.id, Arc::new(config), network, store, inner.state_machine.clone())
         .await
         .map_err(|e| StartError::State(format!("starting consensus: {e}")))?;
@@ -412,6 +429,7 @@ async fn start_raft(
     tokio::spawn(membership::track_peers(cluster.clone(), raft, addresses));
     tokio::spawn(membership::finish_joint_changes(cluster.clone()));
     tokio::spawn(leadership::log_isolation(cluster.clone()));
+    tokio::spawn(comparison::begin_marks(cluster.clone()));
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::encryption::KeyId;
-use holdfast_storage::{Bytes, Log, LogIndex, ReadError, Rows, ScrubReport, SpaceReport, Term};
+use holdfast_storage::{Bytes, Keyring, Log, LogIndex, ReadError, Rows, ScrubReport, SpaceReport, Term};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use crate::backpressure::ProposalBackpressure;
 use crate::clock::{self, Grid};
 use crate::failed_trials::FailedTrials;
+use crate::history::dispute::Dispute;
 use crate::machine::{AdmissionRefused, StateMachine};
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::KnownMembers;
@@ -42,6 +43,12 @@ pub(crate) struct ClusterShared {
     pub(crate) disk: Arc<dyn Disk>,
     /// The nodes and terms that a forced recovery on this node left behind.
     pub(crate) fence: RecoveryFence,
+    /// This node's meetings with another history.
+    pub(crate) dispute: Mutex<Dispute>,
+    /// True once the next start will set the log aside.
+    pub(crate) has_given_way: AtomicBool,
+    /// See [`crate::ClusterSettings::on_fork`].
+    pub(crate) on_fork: Box<dyn Fn() + Send + Sync>,
     /// See [`Cluster::has_one_voter`].
     pub(crate) has_one_voter: AtomicBool,
     pub(crate) rows: Arc<Rows>,
@@ -304,6 +311,11 @@ impl Cluster {
     /// Returns the active at-rest key, and the bytes of segments with data not encrypted by it.
     pub fn at_rest(&self) -> (Option<KeyId>, u64) {
         (self.inner.log.active_key(), self.inner.log.space().other_key_bytes)
+    }
+
+    /// Returns the keys that open this node's files.
+    pub fn at_rest_keys(&self) -> Keyring {
+        self.inner.log.keys().clone()
     }
 
     /// Returns the scrubber's progress and the number of bodies awaiting repair.

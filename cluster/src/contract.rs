@@ -26,6 +26,10 @@ pub(crate) struct Counter {
 }
 
 impl StateMachine for Counter {
+    fn allows_marks(&self) -> bool {
+        false
+    }
+
     fn frees_space(&self, _command: &[u8]) -> bool {
         false
     }
@@ -112,8 +116,8 @@ impl Builder {
         let rows = Arc::new(Rows::new(log.clone(), None, 0));
         let machine = Arc::new(Mutex::new(Counter::default()));
         let (state_machine, _) =
-            StateMachineAdapter::restore(machine, log.clone(), rows, recovered.checkpoint).unwrap();
-        (LogStore::new(log), state_machine)
+            StateMachineAdapter::restore(machine, log, rows, Arc::default(), recovered.checkpoint).unwrap();
+        (state_machine.log_store(), state_machine)
     }
 }
 

@@ -22,6 +22,7 @@
 //! | `membership`, `removal` | adding and removing nodes; how a removed node finds out |
 //! | `housekeeping`, `retention`, `snapshot` | checkpoints, purging, catching up |
 //! | `recovery` | repair of a damaged log; forced recovery |
+//! | `history` | noticing a fork after a restore; keeping the log that gives way |
 //! | `drill` | faults on request |
 //! | `raft`, `peer` | openraft's storage and network |
 //! | `net`, `clock`, `blocking`, `sync`, `limits` | system access and constants |
@@ -40,6 +41,7 @@ mod election_backoff;
 mod failed_trials;
 mod formation;
 mod hand_over;
+mod history;
 mod housekeeping;
 mod leadership;
 pub mod lease;
@@ -73,6 +75,7 @@ mod contract;
 pub use blocking::blocking;
 pub use boot::{run, start};
 pub use cluster::{Answerer, Cluster, PlacementWatch};
+pub use history::set_aside::SetAsideLog;
 pub use holdfast_storage::{Bytes, LogIndex, LogPosition, ReadError, SpaceReport, Term};
 pub use lease::FinalDotPermit;
 pub use limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};

@@ -36,6 +36,8 @@ pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const APPEND_TIMEOUT_MAX: Duration = Duration::from_secs(16);
 /// Connecting and shaking hands.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Wait for a peer's address in the log before its address in the node file is tried too (RFC 8305 §5).
+pub(crate) const FILE_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 /// A connection between nodes ends when what was sent is not acknowledged by the other's system for so long.
 pub(crate) const TCP_USER_TIMEOUT: Duration = Duration::from_secs(4);
 /// A vote, which the voter must sync. It exceeds the longest pause between elections.

@@ -131,6 +131,9 @@ pub trait StateMachine: Send + 'static {
     /// Whether a command ends what is here rather than bringing more: it is taken to the last of the room, with its body.
     fn frees_space(&self, command: &[u8]) -> bool;
 
+    /// True once all members can read the entries that mark a history. It never turns false again.
+    fn allows_marks(&self) -> bool;
+
     /// Called once, before anything else: where the rows of the newest complete checkpoint are read.
     fn attach(&mut self, rows: Arc<dyn RowSource>);
 

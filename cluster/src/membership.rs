@@ -22,8 +22,8 @@ use openraft::{ChangeMembers, RaftMetrics};
 use crate::clock;
 use crate::cluster::Cluster;
 use crate::limits::REQUEST_TIMEOUT;
-use crate::peer::client::Peer;
-use crate::peer::frame::{FormationState, PeerRequest, PeerResponse};
+use crate::peer::client::{Peer, connect_at};
+use crate::peer::frame::{FormationState, PeerRequest, PeerResponse, Purpose};
 use crate::placement::{Member, is_placed, placed_index};
 use crate::raft::state_machine_adapter::Raft;
 use crate::raft::types::{LogId, TypeConfig, position};
@@ -357,7 +357,12 @@ impl Cluster {
             let mut after = self.voting(&self.voters());
             let answering = self.answering().await;
             // A copy of a running node's disk would give that node two votes.
-            if member.address != was.address && answering.contains(&id) && !force {
+            let is_at_old_address = || connect_at(&self.inner.local, id, &was.address, Purpose::Request);
+            if member.address != was.address
+                && answering.contains(&id)
+                && !force
+                && is_at_old_address().await.is_ok()
+            {
                 return refused(format!(
                     "node {id} still runs at {}: stop it first, or say --force if both addresses lead to it",
                     was.address

@@ -91,7 +91,7 @@ impl Cluster {
         if command.len() > COMMAND_BYTES_MAX || body.len() > BODY_BYTES_MAX {
             return Err(ProposeError::TooLarge);
         }
-        let proposal = Proposal { command, body };
+        let proposal = Proposal::new(command, body);
         let mut may_be_committed = false;
         loop {
             let now = clock::now();

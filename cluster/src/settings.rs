@@ -18,6 +18,8 @@ pub struct ClusterSettings {
     pub id: u64,
     /// Initial members, this node included.
     pub members: BTreeMap<u64, Member>,
+    /// The peers' addresses in the node file. Each is tried if the one in the log fails.
+    pub file_addresses: BTreeMap<u64, String>,
     /// Settings, by name, in which the initial members must agree.
     pub shared_settings: BTreeMap<String, String>,
     /// Listen address for peers, `HOST:PORT`.
@@ -40,6 +42,8 @@ pub struct ClusterSettings {
     pub is_routine: fn(&[u8]) -> bool,
     /// Called with the reason when Raft has stopped for good. The node must then exit.
     pub on_fatal: Box<dyn Fn(&str) + Send + Sync>,
+    /// Called when this node's history has given way to another. The node must start again at once.
+    pub on_fork: Box<dyn Fn() + Send + Sync>,
     /// Entries that a leader keeps for a lagging follower, before it resorts to a snapshot.
     pub keep_entries: u64,
     /// The machine is checkpointed at least this often.

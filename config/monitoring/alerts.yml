@@ -246,6 +246,18 @@ groups:
             and restart the node. A panic is a bug, so report it with the `panicked at` line.
           runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastjobfailing
 
+      - alert: HoldfastHistoryForked
+        expr: max by (cluster) (holdfast_history_forked) == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "The history of {{ $labels.cluster }} has forked, and changes of settings may be lost."
+          description: >-
+            A machine was restored from a copy, or cloned. The nodes merge their mail by themselves, but not their
+            settings, so a revoked key may work again. Run `holdfast cluster forks`, repeat the changes that it lists,
+            and acknowledge its report. If it has no report yet, `holdfast status` names the node that is still at work.
+          runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfasthistoryforked
+
       - alert: HoldfastErasureLate
         expr: min_over_time(holdfast_erase_backlog_bodies[10m]) > 1000
         for: 5m

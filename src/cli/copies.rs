@@ -7,8 +7,8 @@ use clap::Args;
 use holdfast_core::queue::Message;
 use holdfast_core::text::counted;
 use holdfast_node::at_rest_keys;
-use holdfast_tools::rescue::inventory::{self, Finding, Mail};
-use holdfast_tools::rescue::survivor::Survivor;
+use holdfast_node::stopped_log::inventory::{self, Finding, Mail};
+use holdfast_node::stopped_log::survivor::Survivor;
 use serde_json::json;
 
 use super::rescue_text::loss;

@@ -8,13 +8,13 @@ use holdfast_core::smtp::address::is_domain;
 use holdfast_core::text::counted;
 use holdfast_events::maillog::sanitize;
 use holdfast_node::at_rest_keys;
+use holdfast_node::stopped_log::inventory::{self, Finding, Mail};
+use holdfast_node::stopped_log::survivor::Survivor;
 use holdfast_relay::deliver::tls::client::CertificateCheck;
 use holdfast_relay::deliver::tls::requirement::TlsRequirement;
 use holdfast_tools::rescue::export_progress::ExportProgress;
 use holdfast_tools::rescue::folder::{Folder, QUARANTINE_FOLDER};
-use holdfast_tools::rescue::inventory::{self, Finding, Mail};
 use holdfast_tools::rescue::relay::{Relay, RelayCounts, RelaySettings};
-use holdfast_tools::rescue::survivor::Survivor;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -144,6 +144,13 @@ pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
     }
     if let Some((_, RelayCounts { not_taken: left @ 1.., .. })) = sent {
         bail!("the relay did not take {}; run this again to retry only those", counted(left, "recipient"));
+    }
+    let others = survivor.set_aside_folders()?;
+    if !others.is_empty() {
+        bail!(
+            "this node has more mail, of a history that gave way; export that too, from {}",
+            others.join(" and ")
+        );
     }
     if counts.damaged + counts.fragments + extent.damaged_places > 0 {
         bail!(

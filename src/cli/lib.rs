@@ -4,7 +4,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `status`, `routes`, `mailboxes`, `members`, `upgrade`, `panel` | commands for a running cluster |
+//! | `status`, `routes`, `mailboxes`, `members`, `forks`, `upgrade`, `panel` | commands for a running cluster |
 //! | `quarantine`, `filter`, `learn` | quarantined mail; the filter's rules; its model |
 //! | `queue`, `queue_list`, `queue_change`, `selection`, `shape`, `top`, `top_screen` | the queue, and its live view |
 //! | `shared_config`, `config_file`, `config_plan` | `export`, `diff` and `apply` |
@@ -45,6 +45,7 @@ mod fleet_force;
 mod fleet_groups;
 mod fleet_reach;
 mod fleet_text;
+mod forks;
 mod habits;
 mod help;
 pub(crate) mod init;

@@ -10,7 +10,7 @@ use holdfast_control::operations::members::{MemberUpdate, NewMember};
 
 use super::access::Access;
 use super::parse::socket_text;
-use super::{new_node, recover};
+use super::{forks, new_node, recover};
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
@@ -79,6 +79,8 @@ pub(super) enum ClusterCommand {
     /// Make a stopped node the only member, after the majority is lost for good. Mail that only
     /// the other nodes stored is not recovered
     Recover(recover::RecoverOptions),
+    /// Show what was saved and lost when the history forked, after a machine was restored from a copy
+    Forks(forks::ForksOptions),
     /// Transfer leadership to another node
     Transfer {
         /// Id of the next leader [default: the node with the longest log]
@@ -138,6 +140,7 @@ pub(super) fn run_cluster(command: ClusterCommand) -> anyhow::Result<()> {
             Ok(())
         }
         ClusterCommand::Recover(options) => recover::run(&options),
+        ClusterCommand::Forks(options) => forks::run(options),
         ClusterCommand::Transfer { to, access } => {
             let answer = access.call(TransferLeadership { to })?;
             access.show(&answer, |answer| println!("node {} leads", answer.leader));

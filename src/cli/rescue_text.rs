@@ -1,7 +1,7 @@
 //! The wording that `store export` and `cluster recover` share.
 
-use holdfast_tools::rescue::inventory::Finding;
-use holdfast_tools::rescue::survivor::Extent;
+use holdfast_node::stopped_log::inventory::Finding;
+use holdfast_node::stopped_log::survivor::Extent;
 use serde_json::{Value, json};
 
 /// Prints what a survivor knows, and what it cannot know.

@@ -11,7 +11,6 @@ use futures_util::{StreamExt, stream};
 use holdfast_base::background::{IDLE_PAUSE, Topic};
 use holdfast_base::clock;
 use holdfast_base::sync::lock;
-use holdfast_cluster::LogIndex;
 use holdfast_core::queue::fleet::{ClusterNumber, SharedRow, Verdict};
 use holdfast_core::queue::pieces::PieceRef;
 use holdfast_core::queue::{Message, MessageId};
@@ -140,13 +139,11 @@ async fn send(
 ) -> Option<Verdict> {
     let mut pieces = Vec::new();
     let mut body = Bytes::new();
-    if let [only] = message.bodies[..] {
-        body = read(context, only).await?;
+    if message.bodies.len() == 1 {
+        body = read(context, message, 0).await?;
     } else {
-        let numbered = stream::iter((0..).zip(message.bodies.clone()));
-        let id = message.id;
-        let mut sent = numbered
-            .map(|(seq, index)| send_piece(context, keeper, id, seq, index))
+        let mut sent = stream::iter(0..message.bodies.len() as u32)
+            .map(|seq| send_piece(context, keeper, message, seq))
             .buffered(PIECES_IN_FLIGHT);
         while let Some(piece) = sent.next().await {
             match piece? {
@@ -161,18 +158,20 @@ async fn send(
 async fn send_piece(
     context: &FleetContext,
     keeper: ClusterNumber,
-    id: MessageId,
+    message: &Message,
     seq: u32,
-    index: LogIndex,
 ) -> Option<(Verdict, PieceRef)> {
-    let bytes = read(context, index).await?;
+    let id = message.id;
+    let bytes = read(context, message, seq as usize).await?;
     let piece = PieceRef { bytes: bytes.len() as u32, digest: crc32fast::hash(&bytes) };
     Some((ask(context, keeper, Request::Piece { id, seq }.encode(&bytes)).await?, piece))
 }
 
-async fn read(context: &FleetContext, index: LogIndex) -> Option<Bytes> {
+async fn read(context: &FleetContext, message: &Message, number: usize) -> Option<Bytes> {
     let cluster = context.cluster.clone();
-    holdfast_cluster::blocking(move || cluster.body(index)).await.ok()?.ok()
+    let index = message.bodies[number];
+    let body = holdfast_cluster::blocking(move || cluster.body(index)).await.ok()?;
+    message.read_body(number, |_| body).ok()
 }
 
 async fn ask(context: &FleetContext, keeper: ClusterNumber, request: Bytes) -> Option<Verdict> {

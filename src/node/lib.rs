@@ -22,6 +22,7 @@
 //! | `version` | the version and commit of this build |
 //! | `feature_level` | raising the feature level of a new or upgraded cluster |
 //! | `removal` | the exit of a node that is no longer a member |
+//! | `stopped_log`, `fork` | the mail in a log that is not open; saving that of a history which gave way |
 //! | `drill` | faults on request, and their dead man's switch |
 //! | `erasure_log` | the mail log's `erased` lines |
 
@@ -35,6 +36,7 @@ mod erasure_log;
 mod expired;
 mod feature_level;
 pub mod file_system;
+mod fork;
 mod leadership;
 mod listeners;
 mod mail_service;
@@ -48,6 +50,7 @@ mod settings;
 mod signals;
 mod start_check;
 mod status;
+pub mod stopped_log;
 mod supervisor;
 pub mod tls;
 pub mod version;
@@ -199,7 +202,25 @@ fn open_storage(config: &Config, counters: Arc<Counters>) -> anyhow::Result<Node
     let shelf = SledDirectory::within(&config.node.data_dir, keys.active_key());
     let index = EncryptedIndexStore { store: shelf, keys: keys.clone() };
     // After a failed fsync no write can be trusted, so the process exits at once (ATC'20).
-    Ok(NodeStorage { disk: Arc::new(disk), index: Box::new(index), keys, end: end_process(config) })
+    let end = end_process(config);
+    Ok(NodeStorage {
+        disk: Arc::new(disk),
+        index: Box::new(index),
+        keys,
+        restart: restart_process(end.clone()),
+        end,
+    })
+}
+
+/// Replaces the process by a new one with the same arguments. For the files that is a crash.
+fn restart_process(end: EndProcess) -> Box<dyn Fn() + Send + Sync> {
+    // Read now, because the kernel changes the path of a program that an upgrade replaces.
+    let program = std::env::current_exe().unwrap_or_default();
+    Box::new(move || {
+        diagnostics::line("holdfast: starting again");
+        let error = drill::helpers::exec_node(&program, std::env::args_os().skip(1).collect());
+        end(&format!("starting again: {error}"));
+    })
 }
 
 fn end_process(config: &Config) -> EndProcess {

@@ -37,8 +37,8 @@ use holdfast_relay::receive::not_accepting::{Listed, NotAccepting, Readiness};
 
 use super::listeners::ListenerFactory;
 use super::settings::delivery_config;
-use super::status::{learn_own_hosts, publish_status};
-use super::{capacity, cluster_readiness, feature_level, leadership, probes};
+use super::status::{StatusSources, learn_own_hosts, publish_status};
+use super::{capacity, cluster_readiness, feature_level, fork, leadership, probes};
 use crate::version;
 
 /// Time for a node to exit after SIGTERM.
@@ -127,15 +127,14 @@ impl MailService {
         let readiness =
             Readiness { admission, intake, from_peers, sessions, listed, handicap: Arc::default() };
         let is_listening = Arc::<AtomicBool>::default();
-        publish_status(
-            &cluster,
-            &delivery,
-            &readiness,
-            background.clone(),
+        let sources = StatusSources {
+            background: background.clone(),
             facts,
-            steering.clone(),
-            is_listening.clone(),
-        );
+            steering: steering.clone(),
+            is_listening: is_listening.clone(),
+            forks: fork::start(&cluster, &readiness.intake, &log, background)?,
+        };
+        publish_status(&cluster, &delivery, &readiness, sources);
         let state = (cluster.clone(), queue.clone(), handles.fleet.clone());
         background.start("feature_level", RunsOn::Leader, &state, |(cluster, queue, fleet), job| {
             feature_level::run(cluster, queue, fleet, job)

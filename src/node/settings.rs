@@ -38,6 +38,8 @@ pub struct NodeStorage {
     pub keys: Keyring,
     /// Ends the node: the log or consensus has stopped for good, for this reason.
     pub end: Arc<dyn Fn(&str) + Send + Sync>,
+    /// Starts the node again at once.
+    pub restart: Box<dyn Fn() + Send + Sync>,
 }
 
 /// Builds the settings of this node's Raft member and its log.
@@ -48,13 +50,14 @@ pub fn cluster_settings(
     log: &Arc<MailLog>,
     queue: &Arc<Mutex<Queue>>,
 ) -> holdfast_cluster::ClusterSettings {
-    let NodeStorage { disk, index, keys, end } = storage;
+    let NodeStorage { disk, index, keys, end, restart } = storage;
     let erasures = ErasureLog { log: log.clone(), queue: queue.clone(), within: config.queue.erase_within.0 };
     let failed = end.clone();
     holdfast_cluster::ClusterSettings {
         cluster: config.cluster.id.clone(),
         id: config.node.id,
         members: config.members(),
+        file_addresses: config.members().into_iter().map(|(id, member)| (id, member.address)).collect(),
         shared_settings: config.shared_settings(),
         listen: config.cluster.listen.to_string(),
         tls,
@@ -76,6 +79,7 @@ pub fn cluster_settings(
         heartbeat_ms: config.cluster.heartbeat.ms(),
         is_routine: Command::is_routine,
         on_fatal: Box::new(move |why| end(why)),
+        on_fork: restart,
         keep_entries: config.storage.keep_entries,
         checkpoint_after: config.storage.young_horizon.0,
     }

@@ -23,6 +23,7 @@ use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::receive::not_accepting::{NotAccepting, Readiness};
 use holdfast_storage::ScrubReport;
 
+use crate::fork::ForkStatus;
 use crate::version::version;
 
 /// First and longest pause between two rounds of asking the members for their names.
@@ -59,16 +60,23 @@ pub(super) async fn count_leader_changes(cluster: Cluster, counters: Arc<Counter
     }
 }
 
+/// The parts of a node, beside intake and delivery, that its status tells of.
+pub(super) struct StatusSources {
+    pub(super) background: Background,
+    pub(super) facts: Arc<Reloadable<NodeFileFacts>>,
+    pub(super) steering: Arc<Steering>,
+    pub(super) is_listening: Arc<AtomicBool>,
+    pub(super) forks: ForkStatus,
+}
+
 /// Makes each report of this node carry a current [`NodeStatus`].
 pub(super) fn publish_status(
     cluster: &Cluster,
     delivery: &Arc<DeliveryEngine>,
     readiness: &Readiness,
-    background: Background,
-    facts: Arc<Reloadable<NodeFileFacts>>,
-    steering: Arc<Steering>,
-    is_listening: Arc<AtomicBool>,
+    sources: StatusSources,
 ) {
+    let StatusSources { background, facts, steering, is_listening, forks } = sources;
     let Readiness { admission, intake, sessions, .. } = readiness.clone();
     // Weak references avoid a cycle, because both hold the cluster.
     let delivery = Arc::downgrade(delivery);
@@ -88,6 +96,8 @@ pub(super) fn publish_status(
         };
         let scrub = Some(scrub(&cluster.scrubbed()));
         let (key, other_key_bytes) = cluster.at_rest();
+        // A log that is set aside may need any key.
+        let other_key_bytes = other_key_bytes.max((key.is_some() && forks.has_old_log()).into());
         let at_rest = Some(AtRest { key: key.map(|key| key.to_string()), other_key_bytes });
         let held = delivery.held();
         let drained = !admission.state().is_in_service();
@@ -125,6 +135,7 @@ pub(super) fn publish_status(
                 refusals: intake.handles.fleet.link().refusals(),
             }
         });
+        let forks = forks.problems(cluster, &intake.queue());
         let status = NodeStatus {
             filter: facts.config.as_ref().and_then(|config| filter(&intake, counters, config)),
             link,
@@ -162,6 +173,7 @@ pub(super) fn publish_status(
             model: Some(intake.handles.model.state()),
             jobs,
             fleet_problems,
+            forks,
             awaited,
             steering: steering.beacon().map(Box::new),
         };

@@ -48,7 +48,7 @@ impl<T> Prefix<T> {
     /// Declares a list. `path` is empty or ends with a slash.
     pub fn new(kind: Kind, path: &str) -> Prefix<T> {
         let prefix = kind.key(path);
-        debug_assert!(prefix.ends_with('/'));
+        assert!(prefix.ends_with('/'));
         Prefix(prefix, PhantomData)
     }
 

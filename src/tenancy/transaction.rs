@@ -178,7 +178,7 @@ impl<'a> Transaction<'a> {
 
     /// Sets the one route change of this transaction.
     pub fn set_route(&mut self, write: RouteWrite) {
-        debug_assert!(self.effects.route.is_none());
+        assert!(self.effects.route.is_none());
         self.effects.route = Some(write);
     }
 
@@ -189,7 +189,7 @@ impl<'a> Transaction<'a> {
 
     /// Sets the one mail of this transaction.
     pub fn send(&mut self, mail: Mail) {
-        debug_assert!(self.effects.mail.is_none());
+        assert!(self.effects.mail.is_none());
         self.effects.mail = Some(mail);
     }
 

@@ -131,6 +131,9 @@ pub enum ReadError {
     /// The body was erased, or never was here.
     #[error("the body of entry {0} is not here")]
     Absent(crate::LogIndex),
+    /// The body is intact, and is not the one that its reader knows under this index.
+    #[error("entry {0} holds another message")]
+    Foreign(crate::LogIndex),
     /// The record at this place is not the record that was written.
     #[error("damaged record at {at}: {why}")]
     Damaged {

@@ -7,15 +7,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_storage::LogPosition;
+use holdfast_storage::codec::Vote;
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 
 use super::client::{LocalNode, Reader, Writer, connect};
-use super::frame::{self, AppendAnswer, OMITS_BODIES, Purpose};
+use super::frame::{self, AppendAnswer, GREETING, HAS_DIGEST, OMITS_BODIES, Purpose};
 use super::outbox::Outbox;
 use crate::clock;
+use crate::history::comparison::{Greeting, Lacking};
+use crate::history::lineage::Witness;
 use crate::lease::{SentAppend, UnansweredAppends};
+use crate::limits::REQUEST_TIMEOUT;
 use crate::raft::codec::entry_to_stored;
 use crate::raft::types::{Entry, TypeConfig, log_id, position, raft_vote, stored_vote};
 use crate::sync::lock;
@@ -32,6 +36,8 @@ pub(super) struct AppendConnection {
     waiting_since: Instant,
     /// True once the follower has said that it takes appends that omit bodies.
     may_omit_bodies: bool,
+    /// True once the follower has had the chance to compare histories.
+    has_greeted: bool,
 }
 
 impl AppendConnection {
@@ -46,6 +52,7 @@ impl AppendConnection {
             unanswered: UnansweredAppends::default(),
             waiting_since: clock::now(),
             may_omit_bodies: false,
+            has_greeted: false,
         })
     }
 
@@ -69,6 +76,41 @@ impl AppendConnection {
         entries.iter().rfind(|entry| is_waiting || !is_routine(entry)).map(|entry| position(&entry.log_id))
     }
 
+    /// Has node `target` compare histories with the leader of `vote`, which is about to send a snapshot.
+    pub(super) async fn compare(
+        local: &Arc<LocalNode>,
+        target: u64,
+        address: &str,
+        vote: Vote,
+    ) -> Result<(), String> {
+        let mut connection = AppendConnection::open(local, target, address).await?;
+        let is_lacking = connection.greet(vote, REQUEST_TIMEOUT).await?;
+        connection.out.send(&mut connection.writer, REQUEST_TIMEOUT).await?;
+        if is_lacking { Err("it has a committed entry that this node lacks".into()) } else { Ok(()) }
+    }
+
+    /// Lets the follower [compare histories](crate::history::comparison) with the leader of `vote`.
+    /// Returns true if this node lacks the follower's committed entry.
+    async fn greet(&mut self, vote: Vote, time_limit: Duration) -> Result<bool, String> {
+        let greeting = {
+            let history = self.local.history();
+            history.has_marks().then(|| Greeting { vote, committed: history.committed() })
+        };
+        let Some(greeting) = greeting else { return Ok(false) };
+        self.out.put(GREETING, &greeting, Vec::new());
+        self.out.send(&mut self.writer, time_limit).await?;
+        let answer =
+            timeout(time_limit, self.reader.next()).await.map_err(|_| "no answer to a greeting")??;
+        let theirs: Option<Witness> = answer.head("witness").map_err(|e| e.to_string())?;
+        let lacking: Lacking = {
+            let history = self.local.history();
+            theirs.filter(|it| !history.contains(*it)).map(|_| history.lineage())
+        };
+        // It leaves with the first append.
+        self.out.put(GREETING, &lacking, Vec::new());
+        Ok(lacking.is_some())
+    }
+
     /// Sends a request. Cancelling this call leaves the connection unusable.
     pub(super) async fn send(
         &mut self,
@@ -76,6 +118,9 @@ impl AppendConnection {
         time_limit: Duration,
     ) -> Result<(), String> {
         let vote = stored_vote(&request.vote);
+        if !std::mem::replace(&mut self.has_greeted, true) {
+            Box::pin(self.greet(vote, time_limit)).await?;
+        }
         let now = clock::now();
         if self.in_flight() == 0 {
             self.waiting_since = now;
@@ -93,10 +138,11 @@ impl AppendConnection {
             lock(&self.local.elections).committed(commit.term);
         }
         let (head, raw) = frame::append(vote, previous, commit, entries);
-        if omitted.is_empty() {
-            self.out.put(0, &head, raw)
-        } else {
-            self.out.put(OMITS_BODIES, &(head, omitted), raw)
+        let digest = previous.and_then(|at| self.local.history().digest(at));
+        match digest {
+            Some(digest) => self.out.put(HAS_DIGEST, &(head, omitted, digest), raw),
+            None if omitted.is_empty() => self.out.put(0, &head, raw),
+            None => self.out.put(OMITS_BODIES, &(head, omitted), raw),
         }
         self.out.send(&mut self.writer, time_limit).await
     }

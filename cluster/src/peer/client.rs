@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::select_ok;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
@@ -18,7 +19,10 @@ use super::isolation::{Isolation, PeerStream};
 use super::outbox::Outbox;
 use super::tls::{PeerTls, node_name};
 use crate::election_backoff::ElectionBackoff;
-use crate::limits::{CONNECT_TIMEOUT, REQUEST_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT};
+use crate::history::lineage::History;
+use crate::limits::{
+    CONNECT_TIMEOUT, FILE_ADDRESS_DELAY, REQUEST_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT,
+};
 use crate::quorum_contact::QuorumContact;
 use crate::snapshot::transfer::OutgoingSnapshots;
 use crate::sync::lock;
@@ -42,6 +46,10 @@ pub(crate) struct LocalNode {
     pub(crate) shared_settings: BTreeMap<String, String>,
     /// Current addresses by node and former address. openraft's streams outlive a change of address.
     pub(crate) moves: Mutex<BTreeMap<(u64, String), String>>,
+    /// See [`crate::ClusterSettings::file_addresses`].
+    pub(crate) file_addresses: BTreeMap<u64, String>,
+    /// The marks and digests of this node's log.
+    pub(crate) history: Arc<Mutex<History>>,
     pub(crate) kept_bodies: KeptBodies,
     pub(crate) forwarders: Forwarders,
     /// See [`crate::ClusterSettings::is_routine`].
@@ -54,6 +62,11 @@ impl LocalNode {
         let mut moves = lock(&self.moves);
         moves.entry((id, from.into())).or_default();
         moves.iter_mut().filter(|((node, _), _)| *node == id).for_each(|(_, current)| *current = to.into());
+    }
+
+    /// The marks and digests of this node's log.
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        lock(&self.history)
     }
 
     /// What was heard of other members.
@@ -105,7 +118,8 @@ pub(crate) type Reader = FrameReader<ReadHalf<TlsStream<PeerStream>>>;
 pub(crate) type Writer = WriteHalf<TlsStream<PeerStream>>;
 pub(crate) type Connection = (Reader, Writer);
 
-/// Opens a connection to node `to` for a purpose.
+/// Opens a connection to node `to`, at `address` or else at the one in the node file. The
+/// certificate proves who answers, so a cluster whose addresses have all changed finds together.
 pub(crate) async fn connect(
     local: &LocalNode,
     to: u64,
@@ -114,6 +128,26 @@ pub(crate) async fn connect(
 ) -> Result<Connection, String> {
     let moved = lock(&local.moves).get(&(to, address.into())).cloned();
     let address = moved.as_deref().unwrap_or(address);
+    let Some(in_file) = local.file_addresses.get(&to).filter(|it| *it != address) else {
+        return connect_at(local, to, address, purpose).await;
+    };
+    let mut first = Box::pin(connect_at(local, to, address, purpose));
+    let second = Box::pin(connect_at(local, to, in_file, purpose));
+    // The log's address comes first, because a former machine may still answer at the file's.
+    match timeout(FILE_ADDRESS_DELAY, &mut first).await {
+        Ok(Ok(connection)) => Ok(connection),
+        Ok(Err(why)) => second.await.map_err(|other| format!("{why}; {other}")),
+        Err(_) => select_ok([first, second]).await.map(|(connection, _)| connection),
+    }
+}
+
+/// Opens a connection to node `to`, at `address` alone.
+pub(crate) async fn connect_at(
+    local: &LocalNode,
+    to: u64,
+    address: &str,
+    purpose: Purpose,
+) -> Result<Connection, String> {
     let open = async {
         let stream = net::connect(address).await.map_err(|e| format!("{address}: {e}"))?;
         stream.set_nodelay().map_err(|e| e.to_string())?;

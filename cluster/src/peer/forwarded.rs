@@ -107,7 +107,7 @@ impl Kept {
     fn answer(&mut self, command: &Bytes, now: Instant) {
         let Some((command, body)) = self.waiting.remove_entry(command) else { return };
         self.answered_bytes += body.len();
-        self.answered.push_back((Proposal { command, body }, now + APPEND_TIMEOUT));
+        self.answered.push_back((Proposal::new(command, body), now + APPEND_TIMEOUT));
         self.expire(now);
     }
 
@@ -164,7 +164,7 @@ mod tests {
     use crate::raft::types::log_id;
 
     fn proposal(command: &str, fill: u8) -> Proposal {
-        Proposal { command: command.to_owned().into(), body: vec![fill; BODY_BYTES_MIN].into() }
+        Proposal::new(command.to_owned().into(), vec![fill; BODY_BYTES_MIN].into())
     }
 
     /// A blank entry, and then one for each proposal.

@@ -9,7 +9,7 @@
 //! | entries or body | raw bytes |
 //!
 //! The first frame of a connection is a [`Hello`]. Appends and their answers need no id, and use
-//! that field for [`OMITS_BODIES`].
+//! that field for [`OMITS_BODIES`], [`HAS_DIGEST`] and [`GREETING`].
 
 use std::collections::BTreeMap;
 
@@ -55,6 +55,12 @@ pub(crate) struct AppendHead {
 /// On an append's answer: the follower takes appends that omit bodies. On an append: a list of
 /// [`OmittedBody`] follows the [`AppendHead`]. Earlier versions send 0, and ignore the field.
 pub(crate) const OMITS_BODIES: u64 = 1;
+
+/// On an append: the list of [`OmittedBody`] and the digest of the previous entry follow its head.
+pub(crate) const HAS_DIGEST: u64 = 2;
+
+/// On a frame of the [comparison of histories](crate::history::comparison).
+pub(crate) const GREETING: u64 = 3;
 
 /// The raw bytes of a [`PeerRequest::ReadIndex`] for which a reader waits. Earlier versions ignore them.
 pub(crate) const READER_WAITS: &[u8] = &[1];
@@ -194,7 +200,7 @@ pub(crate) struct PeerView {
     pub(crate) matched: Option<LogPosition>,
 }
 
-/// See Raft §5.2; `transfer` marks an election that a leader asked for.
+/// See Raft §5.2; `transfer` marks an election that a leader asked for. The candidate's lineage follows raw.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub(crate) struct VoteRequest {
     pub(crate) vote: Vote,
@@ -285,6 +291,7 @@ pub(crate) fn put_head<T: Encode>(out: &mut BytesMut, id: u64, head: &T, raw_byt
 }
 
 /// A frame as it was read: its number, the structured head, the raw octets.
+#[derive(Clone)]
 pub(crate) struct Frame {
     pub(crate) id: u64,
     head: Bytes,

@@ -63,6 +63,10 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
             plain(PeerResponse::Seen(repair::peer_view_before_raft(cluster)))
         }
         (_, None) => failed(&"this node is not part of the cluster yet"),
+        (
+            PeerRequest::PreVote(request) | PeerRequest::Vote(request) | PeerRequest::EarlyVote(request),
+            Some(_),
+        ) if !cluster.admits_candidate(request.last, &raw) => failed(&"the candidate has another history"),
         (PeerRequest::PreVote(request), Some(raft)) => {
             Box::pin(vote(cluster, raft, request, Ballot::Pre)).await
         }
@@ -149,7 +153,7 @@ fn parse_proposal(raw: Bytes, command_bytes: usize) -> Option<Proposal> {
         return None;
     }
     let (command, body) = raw.split_at(command_bytes);
-    Some(Proposal { command: Bytes::copy_from_slice(command), body: Bytes::copy_from_slice(body) })
+    Some(Proposal::new(Bytes::copy_from_slice(command), Bytes::copy_from_slice(body)))
 }
 
 fn proposal_response(result: LocalProposal) -> Response {

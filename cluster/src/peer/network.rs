@@ -192,7 +192,8 @@ impl Link {
     }
 
     async fn ask_vote(&self, request: PeerRequest) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        match self.ask(request, Vec::new(), VOTE_TIMEOUT).await? {
+        let lineage = encode(&self.local.history().candidacy());
+        match self.ask(request, vec![lineage.into()], VOTE_TIMEOUT).await? {
             PeerResponse::Vote { vote, granted, last } => {
                 if granted {
                     self.local.contact().followed(self.target, clock::now());
@@ -305,6 +306,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let ask = async {
             // The state is read only for a node that is there.
             self.ask(PeerRequest::Status, Vec::new(), REQUEST_TIMEOUT).await?;
+            let compared =
+                AppendConnection::compare(&self.local, self.target, &self.address, stored_vote(&vote));
+            compared.await.map_err(unreachable)?;
             // Purging does not overtake what is being read and sent.
             let outgoing_snapshots = &self.local.outgoing_snapshots;
             outgoing_snapshots.begin(self.target, state_machine.position());

@@ -4,6 +4,8 @@ use std::sync::{Arc, Once};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
+use holdfast_storage::Entry;
+use holdfast_storage::codec::Vote;
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
@@ -15,8 +17,8 @@ use super::access;
 use super::client::FrameReader;
 use super::forwarded::KeptBodies;
 use super::frame::{
-    self, AppendAnswer, AppendHead, Frame, Hello, OMITS_BODIES, OmittedBody, PROTOCOL, PeerRequest,
-    PeerResponse, Purpose,
+    self, AppendAnswer, AppendHead, BadFrame, Frame, GREETING, HAS_DIGEST, Hello, OMITS_BODIES, OmittedBody,
+    PROTOCOL, PeerRequest, PeerResponse, Purpose,
 };
 use super::handlers::{access_of, respond};
 use super::isolation::PeerStream;
@@ -25,6 +27,8 @@ use super::pending_handshakes::{HandshakeSlot, PendingHandshakes};
 use super::room::has_room;
 use super::tls::is_node;
 use crate::cluster::Cluster;
+use crate::history::comparison::{Admitted, Greeting};
+use crate::history::lineage::Digest;
 use crate::limits::{
     APPENDS_IN_FLIGHT_MAX, CONNECT_TIMEOUT, REQUEST_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT,
 };
@@ -121,13 +125,26 @@ async fn serve_connection(
 type Reader = FrameReader<tokio::io::ReadHalf<TlsStream<PeerStream>>>;
 type Writer = tokio::io::WriteHalf<TlsStream<PeerStream>>;
 
-fn parse_append(frame: Frame, kept: &KeptBodies) -> Result<AppendEntriesRequest<TypeConfig>, String> {
-    let head = match frame.id {
-        OMITS_BODIES => frame.head("append"),
-        _ => frame.head("append").map(|head| (head, Vec::new())),
+/// An append as it was read.
+struct Append {
+    head: AppendHead,
+    omitted: Vec<OmittedBody>,
+    digest: Option<Digest>,
+    entries: Vec<Entry>,
+}
+
+fn parse_append(frame: Frame) -> Result<Append, BadFrame> {
+    let (head, omitted, digest) = match frame.id {
+        HAS_DIGEST => frame.head("append").map(|(head, omitted, digest)| (head, omitted, Some(digest)))?,
+        OMITS_BODIES => frame.head("append").map(|(head, omitted)| (head, omitted, None))?,
+        _ => (frame.head("append")?, Vec::new(), None),
     };
-    let (head, omitted): (AppendHead, Vec<OmittedBody>) = head.map_err(|e| e.to_string())?;
-    let entries = frame::entries(&head, frame.raw).map_err(|e| e.to_string())?;
+    let entries = frame::entries(&head, frame.raw)?;
+    Ok(Append { head, omitted, digest, entries })
+}
+
+fn raft_request(append: Append, kept: &KeptBodies) -> Result<AppendEntriesRequest<TypeConfig>, String> {
+    let Append { head, omitted, entries, .. } = append;
     let entries: Result<Vec<_>, _> = entries.into_iter().map(entry_from_stored).collect();
     let mut entries = entries.map_err(|e| e.to_string())?;
     kept.restore(&mut entries, &omitted)?;
@@ -139,26 +156,57 @@ fn parse_append(frame: Frame, kept: &KeptBodies) -> Result<AppendEntriesRequest<
     })
 }
 
+/// Compares histories with the leader `from`. Returns the verdict, and its first append.
+async fn admit(
+    reader: &mut Reader,
+    writer: &mut Writer,
+    cluster: &Cluster,
+    from: u64,
+) -> Result<(Admitted, Frame), String> {
+    let first = reader.next().await?;
+    if first.id != GREETING {
+        let vote = parse_append(first.clone()).map_err(|e| e.to_string())?.head.vote;
+        check_access(cluster, from, vote)?;
+        return Ok((cluster.admit_leader_without_marks(vote)?, first));
+    }
+    let greeting: Greeting = first.head("greeting").map_err(|e| e.to_string())?;
+    check_access(cluster, from, greeting.vote)?;
+    let own = cluster.inner.local.history().committed();
+    let mut out = Outbox::default();
+    out.put(GREETING, &own, Vec::new());
+    out.send(writer, REQUEST_TIMEOUT).await?;
+    let lacking = timeout(REQUEST_TIMEOUT, reader.next()).await.map_err(|_| "no history in time")??;
+    let admitted =
+        cluster.admit_leader(greeting, own, lacking.head("lineage").map_err(|e| e.to_string())?)?;
+    Ok((admitted, reader.next().await?))
+}
+
+fn check_access(cluster: &Cluster, from: u64, vote: Vote) -> Result<(), String> {
+    if access_of(cluster, from, Some(vote.term)).may_lead() {
+        Ok(())
+    } else {
+        Err(access::not_a_member(from))
+    }
+}
+
 /// Feeds a stream of appends to Raft and answers each when it is durable here.
 async fn serve_appends(
-    reader: Reader,
+    mut reader: Reader,
     mut writer: Writer,
     cluster: Cluster,
     from: u64,
 ) -> Result<(), String> {
     let raft = cluster.inner.raft.get().cloned().ok_or("this node is not part of the cluster yet")?;
+    let (admitted, first) = Box::pin(admit(&mut reader, &mut writer, &cluster, from)).await?;
     let (feed, fed) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
     let receiver = cluster.clone();
     let read = async move {
-        let mut reader = reader;
+        let mut frame = first;
         loop {
-            let frame = reader.next().await.inspect_err(|_| {
-                tokio::spawn(early_election::after_disconnect(receiver.clone(), from));
-            });
-            let request = parse_append(frame?, &receiver.inner.local.kept_bodies)?;
-            if !access_of(&receiver, from, Some(stored_vote(&request.vote).term)).may_lead() {
-                return Err(access::not_a_member(from));
-            }
+            let append = parse_append(frame).map_err(|e| e.to_string())?;
+            check_access(&receiver, from, append.head.vote)?;
+            receiver.admit_append(&admitted, &append.head, append.digest, &append.entries)?;
+            let request = raft_request(append, &receiver.inner.local.kept_bodies)?;
             if let Some(commit) = &request.leader_commit {
                 lock(&receiver.inner.local.elections).committed(position(commit).term);
             }
@@ -170,6 +218,9 @@ async fn serve_appends(
             if feed.send(request).await.is_err() {
                 return Ok(()); // Raft ended the stream
             }
+            frame = reader.next().await.inspect_err(|_| {
+                tokio::spawn(early_election::after_disconnect(receiver.clone(), from));
+            })?;
         }
     };
     let input = futures_util::stream::unfold(fed, |mut fed| async move { Some((fed.recv().await?, fed)) });

@@ -20,7 +20,7 @@ pub struct PlacementProof {
 impl PlacementProof {
     /// Creates a proof, in the placement waiter or from the leader's answer.
     pub(crate) fn new(index: LogIndex, nodes: Vec<u64>, members: Arc<StoredMembership>) -> PlacementProof {
-        debug_assert!(nodes.len() >= 2, "a message is placed on two nodes (P2)");
+        assert!(nodes.len() >= 2, "a message is placed on two nodes (P2)");
         PlacementProof { index, nodes: nodes.into(), members }
     }
 

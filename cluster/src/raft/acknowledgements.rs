@@ -216,7 +216,7 @@ async fn check_late_answer(is_snapshot: bool) {
 
     let before = script.borrow().copies;
     script.send_modify(|script| (script.refuses_entries, script.answers_max) = (is_snapshot, Some(before)));
-    leader.client_write(Proposal { command: "next".into(), body: "".into() }).await.unwrap();
+    leader.client_write(Proposal::new("next".into(), "".into())).await.unwrap();
     if is_snapshot {
         leader.trigger().snapshot().await.unwrap();
         leader.wait(Some(PATIENCE)).snapshot(log_id(at(3)), "a checkpoint").await.unwrap();

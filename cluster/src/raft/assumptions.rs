@@ -91,7 +91,7 @@ async fn p9_openraft_tolerates_an_empty_read_for_replication() {
     assert!(store.limited_get_log_entries(0, 3).await.unwrap().is_empty());
     let retries = timeout(PATIENCE, empty_requests.wait_for(|count| *count >= 10)).await;
     drop(retries.expect("openraft retries an empty read").unwrap());
-    let proposal = Proposal { command: "next".into(), body: "".into() };
+    let proposal = Proposal::new("next".into(), "".into());
     raft.client_write(proposal).await.expect("Raft still runs");
 }
 

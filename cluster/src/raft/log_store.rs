@@ -4,17 +4,22 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use holdfast_storage::limits::WRITER_QUEUE_MAX;
 use holdfast_storage::{Log, LogIndex};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use openraft::{OptionalSend, RaftLogReader};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::history::lineage::History;
+use crate::history::random::new_mark;
 use crate::limits::APPEND_BYTES_MAX;
-use crate::raft::codec::{entry_from_stored, entry_to_stored};
-use crate::raft::types::{Entry, LogId, TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
+use crate::raft::codec::{entry_from_stored, entry_to_stored, mark_of};
+use crate::raft::types::{
+    Entry, LogId, Proposal, TypeConfig, Vote, log_id, position, raft_vote, stored_vote,
+};
+use crate::sync::lock;
 
 /// Appends that may wait for the disk. The next one yields, because a full writer queue would block
 /// the consensus thread. The rest of that queue is for votes, checkpoints, bodies and erasure.
@@ -24,12 +29,13 @@ const PENDING_APPENDS_MAX: usize = WRITER_QUEUE_MAX * 3 / 4;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     pub(crate) log: Arc<Log>,
+    history: Arc<Mutex<History>>,
     append_slots: Arc<Semaphore>,
 }
 
 impl LogStore {
-    pub(crate) fn new(log: Arc<Log>) -> LogStore {
-        LogStore { log, append_slots: Arc::new(Semaphore::new(PENDING_APPENDS_MAX)) }
+    pub(crate) fn new(log: Arc<Log>, history: Arc<Mutex<History>>) -> LogStore {
+        LogStore { log, history, append_slots: Arc::new(Semaphore::new(PENDING_APPENDS_MAX)) }
     }
 
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, io::Error> {
@@ -140,6 +146,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(committed) = committed {
             self.log.save_committed(position(&committed));
+            lock(&self.history).commit(position(&committed));
         }
         Ok(())
     }
@@ -154,7 +161,18 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let slot = self.append_slots.clone().acquire_owned().await.map_err(io::Error::other)?;
-        let entries = entries.into_iter().map(entry_to_stored).collect();
+        let mut history = lock(&self.history);
+        let store = |mut entry: Entry| {
+            // Only a new leader appends a blank entry after a mark. It sends and applies what is stored.
+            if matches!(entry.payload, EntryPayload::Blank) && history.has_marks() {
+                entry.payload = EntryPayload::Normal(Proposal::of_mark(new_mark()));
+            }
+            let stored = entry_to_stored(entry);
+            history.append(stored.at, &stored.head, mark_of(&stored.head)).map_err(io::Error::other)?;
+            Ok(stored)
+        };
+        let entries = entries.into_iter().map(store).collect::<io::Result<_>>()?;
+        drop(history);
         let done = Box::new(move |result: Result<(), holdfast_storage::StoreFailed>| {
             drop(slot);
             callback.io_completed(result.map_err(io::Error::other));
@@ -164,12 +182,18 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        self.log.truncate_from(LogIndex(last.map_or(0, |id| id.index() + 1)));
+        let from = LogIndex(last.map_or(0, |id| id.index() + 1));
+        if let Some(committed) = self.log.committed().filter(|committed| committed.index >= from) {
+            return Err(io::Error::other(format!("entry {committed} is committed, and is not given up")));
+        }
+        self.log.truncate_from(from);
+        lock(&self.history).truncate_from(from);
         Ok(())
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
         self.log.purge(position(&upto));
+        lock(&self.history).purge(position(&upto).index);
         Ok(())
     }
 }

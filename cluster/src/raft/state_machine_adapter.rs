@@ -18,11 +18,13 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 
 use crate::blocking::blocking;
+use crate::history::lineage::History;
 use crate::machine::{Delta, SnapshotChunks, StateMachine, StateSnapshot};
 use crate::placement::Member;
-use crate::raft::codec::CheckpointTables;
+use crate::raft::codec::{CheckpointTables, mark_of};
+use crate::raft::log_store::LogStore;
 use crate::raft::types::{
-    EncodedResult, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, position,
+    EncodedResult, LogId, Membership, Proposal, SnapshotMeta, StoredMembership, TypeConfig, position,
 };
 use crate::snapshot::parts::{SnapshotAssembler, SnapshotPart, SnapshotReader};
 use crate::sync::lock;
@@ -84,6 +86,7 @@ pub(crate) struct StateMachineAdapter {
     machine: Arc<Mutex<dyn StateMachine>>,
     log: Arc<Log>,
     rows: Arc<Rows>,
+    history: Arc<Mutex<History>>,
     /// Held from taking the delta until the checkpoint is durable, so no snapshot intervenes.
     checkpointing: Arc<tokio::sync::Mutex<()>>,
     /// Changed under the machine's lock only, so that rows and position agree.
@@ -105,7 +108,8 @@ impl StateMachineAdapter {
         lock(&*self.machine).bulk_rows()
     }
 
-    /// Restores `checkpoint`. The returned channel carries the last applied index plus one.
+    /// Restores `checkpoint`, and the log's `history`. The returned channel carries the last applied
+    /// index plus one.
     ///
     /// # Errors
     /// If the checkpoint does not decode: version skew.
@@ -113,6 +117,7 @@ impl StateMachineAdapter {
         machine: Arc<Mutex<dyn StateMachine>>,
         log: Arc<Log>,
         rows: Arc<Rows>,
+        history: Arc<Mutex<History>>,
         checkpoint: Option<holdfast_storage::log::RecoveredCheckpoint>,
     ) -> Result<(StateMachineAdapter, watch::Receiver<u64>), String> {
         let mut progress = AppliedState::default();
@@ -127,20 +132,28 @@ impl StateMachineAdapter {
             let loader = lock(&*machine).loader();
             let state = loader(&tables.machine)?;
             lock(&*machine).restore(state);
+            *lock(&history) = History::from_checkpoint(tables.lineage);
         }
         let starting = Arc::new(Mutex::new(Some(Self::meta(&progress))));
         let next = progress.applied.map_or(0, |id| id.index() + 1);
+        extend_history(&mut lock(&history), &log, next)?;
         let (applied, watch) = watch::channel(next);
         let state_machine = StateMachineAdapter {
             machine,
             log,
             rows,
+            history,
             checkpointing: Arc::default(),
             progress: Arc::new(Mutex::new(progress)),
             applied,
             starting,
         };
         Ok((state_machine, watch))
+    }
+
+    /// Returns the log as openraft wants it.
+    pub(crate) fn log_store(&self) -> LogStore {
+        LogStore::new(self.log.clone(), self.history.clone())
     }
 
     /// Ends start-up, which allows sending snapshots.
@@ -210,7 +223,7 @@ impl StateMachineAdapter {
     /// A snapshot of now, and its position.
     pub(crate) async fn snapshot(&self) -> (Option<LogPosition>, OutgoingSnapshot) {
         let (guard, progress, StateSnapshot { tables, chunks: steps }) = self.read_state().await;
-        let tables = CheckpointTables::new(&progress.membership, tables);
+        let tables = self.tables(&progress, tables);
         let parts = Some(SnapshotReader::new(&tables, steps));
         (progress.applied.as_ref().map(position), OutgoingSnapshot { parts, _guard: guard })
     }
@@ -253,6 +266,12 @@ impl StateMachineAdapter {
         rest.await?.map_err(io::Error::other)
     }
 
+    /// Adds our tables to the `machine`'s. The caller blocks checkpoints, so no snapshot intervenes.
+    fn tables(&self, progress: &AppliedState, machine: Vec<u8>) -> CheckpointTables {
+        let lineage = progress.applied.map(|id| lock(&self.history).lineage_at(position(&id).index));
+        CheckpointTables::new(&progress.membership, machine, lineage.unwrap_or_default())
+    }
+
     fn meta(progress: &AppliedState) -> SnapshotMeta {
         SnapshotMeta { last_log_id: progress.applied, last_membership: progress.membership.clone() }
     }
@@ -281,6 +300,16 @@ async fn durable(ask: impl FnOnce(Completion)) -> Result<(), io::Error> {
         Ok(result) => result.map_err(io::Error::other),
         Err(_) => Err(io::Error::other("the log has closed")),
     }
+}
+
+/// Adds the entries of `log` from index `next` on, and its commit.
+fn extend_history(history: &mut History, log: &Log, next: u64) -> Result<(), String> {
+    for index in next.. {
+        let Some((at, head)) = log.head(LogIndex(index)).map_err(|e| e.to_string())? else { break };
+        history.append(at, &head, mark_of(&head))?;
+    }
+    log.committed().into_iter().for_each(|at| history.commit(at));
+    Ok(())
 }
 
 /// Bodies that a state needs.
@@ -329,7 +358,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachineAdapter {
             return Ok(Snapshot { meta: Self::meta(&progress), snapshot: SnapshotSource::None });
         };
         let Delta { rows, gone, tables } = delta;
-        let tables = encode(&CheckpointTables::new(&progress.membership, tables));
+        let tables = encode(&self.tables(&progress, tables));
         let applied = position(&applied);
         self.write_checkpoint(Checkpoint { applied, rows, gone, tables }).await?;
         Ok(Snapshot { meta: Self::meta(&progress), snapshot: SnapshotSource::None })
@@ -357,7 +386,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
                 let mut machine = lock(&*self.machine);
                 let mut progress = lock(&self.progress);
                 match entry.payload {
-                    EntryPayload::Blank => {}
+                    EntryPayload::Blank | EntryPayload::Normal(Proposal { mark: Some(_), .. }) => {}
                     EntryPayload::Normal(proposal) => {
                         progress.bytes_since_checkpoint += proposal.command.len() as u64;
                         let at = position(&entry.log_id);
@@ -401,6 +430,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         let at = position(&applied);
         let encoded = encode(&tables);
         durable(|done| self.log.end_replacement(replacement, at, &encoded, done)).await?;
+        lock(&self.history).install(at, tables.lineage);
         // Loading reads all rows. It must not hold the machine's lock or delay heartbeats.
         let loader = lock(&*self.machine).loader();
         let state = blocking(move || loader(&tables.machine)).await?.map_err(io::Error::other)?;

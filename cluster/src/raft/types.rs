@@ -6,6 +6,7 @@ use holdfast_storage::{Bytes, LogIndex, LogPosition, Term, codec::Vote as Stored
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 
+use crate::history::lineage::Mark;
 use crate::placement::Member;
 
 /// A command for the state machine, and an opaque body that may be empty.
@@ -13,6 +14,18 @@ use crate::placement::Member;
 pub(crate) struct Proposal {
     pub(crate) command: Bytes,
     pub(crate) body: Bytes,
+    /// Set instead of a command, in an entry that begins a leadership.
+    pub(crate) mark: Option<Mark>,
+}
+
+impl Proposal {
+    pub(crate) fn new(command: Bytes, body: Bytes) -> Proposal {
+        Proposal { command, body, mark: None }
+    }
+
+    pub(crate) fn of_mark(mark: Mark) -> Proposal {
+        Proposal { command: Bytes::new(), body: Bytes::new(), mark: Some(mark) }
+    }
 }
 
 impl fmt::Debug for Proposal {

@@ -12,16 +12,15 @@ use std::collections::BTreeSet;
 use std::io;
 
 use bincode::{Decode, Encode};
-use holdfast_storage::codec::{decode, encode};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::{OpenError, Term};
+
+use super::small_file::{self, exists, replace};
 
 const RECOVERED: &str = "RECOVERED";
 const REMOVED: &str = "REMOVED";
 
 /// The survivor's record of its forced recoveries. The default fences nothing.
-///
-/// The file holds the payload's length (u16), its CRC-32, then this struct in bincode.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct RecoveryFence {
     /// The term of the latest recovery. Earlier terms belong to the abandoned cluster.
@@ -42,24 +41,18 @@ impl RecoveryFence {
             if !exists(disk, RECOVERED)? {
                 return Ok(RecoveryFence::default());
             }
-            let file = disk.open(RECOVERED)?;
-            let mut prefix = [0; 6];
-            file.read_at(&mut prefix, 0)?;
-            let mut payload = vec![0; u16::from_le_bytes([prefix[0], prefix[1]]).into()];
-            file.read_at(&mut payload, prefix.len() as u64)?;
-            if crc32fast::hash(&payload).to_le_bytes() != prefix[2..] {
-                return Err(io::Error::other("damaged; delete it once the dropped nodes are wiped"));
-            }
-            decode("fence", &payload).map_err(io::Error::other)
+            small_file::load(disk, RECOVERED).map_err(|error| match error.kind() {
+                io::ErrorKind::InvalidData => {
+                    io::Error::other("damaged; delete it once the dropped nodes are wiped")
+                }
+                _ => error,
+            })
         };
         read().map_err(|error| OpenError::Io { what: format!("{}/{RECOVERED}", disk.name()), error })
     }
 
     pub(crate) fn store(&self, disk: &dyn Disk) -> io::Result<()> {
-        let payload = encode(self);
-        let length = (payload.len() as u16).to_le_bytes();
-        let crc = crc32fast::hash(&payload).to_le_bytes();
-        replace(disk, RECOVERED, &[&length[..], &crc, &payload].concat())
+        small_file::store(disk, RECOVERED, self)
     }
 }
 
@@ -76,25 +69,9 @@ pub(crate) fn mark_removed(disk: &dyn Disk, why: &str) -> io::Result<()> {
     replace(disk, REMOVED, format!("{why}\n").as_bytes())
 }
 
-fn exists(disk: &dyn Disk, name: &str) -> io::Result<bool> {
-    Ok(disk.list()?.iter().any(|found| found == name))
-}
-
-/// Replaces a file atomically and durably.
-fn replace(disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let new = format!("{name}.new");
-    if exists(disk, &new)? {
-        disk.remove(&new)?;
-    }
-    let file = disk.create(&new)?;
-    file.write_at(bytes, 0)?;
-    file.sync_data()?;
-    disk.rename(&new, name)?;
-    disk.sync_dir()
-}
-
 #[cfg(test)]
 mod tests {
+    use holdfast_storage::codec::encode;
     use holdfast_storage::disk::sim::SimDisk;
 
     use super::*;

@@ -24,6 +24,7 @@ use super::fencing::RecoveryFence;
 use crate::machine::{Delta, RowSource};
 use crate::placement::Member;
 use crate::raft::codec::{CheckpointTables, Members, entry_from_stored};
+use crate::raft::types::Proposal;
 
 /// A recovery continues at the next multiple of this term. Dropped nodes that hold an election
 /// every second would need 31 years to reach it.
@@ -47,7 +48,7 @@ pub enum EntryContent {
 /// If a newer version wrote it.
 pub fn decode_entry(head: Bytes) -> Result<EntryContent, CodecError> {
     Ok(match entry_from_stored(Entry { at: LogPosition::default(), head, body: Bytes::new() })?.payload {
-        EntryPayload::Blank => EntryContent::Blank,
+        EntryPayload::Blank | EntryPayload::Normal(Proposal { mark: Some(_), .. }) => EntryContent::Blank,
         EntryPayload::Normal(proposal) => EntryContent::Command(proposal.command),
         EntryPayload::Membership(membership) => EntryContent::Members(Members::of(&membership).nodes),
     })
@@ -137,7 +138,9 @@ pub fn force_sole_member(
     fence.store(&*disk)?;
 
     let members = Members { configs: vec![[id].into()], nodes: [(id, member)].into() };
-    let tables = encode(&CheckpointTables { members_at: Some(at), members, machine });
+    // No other node has this history, so its marks begin anew.
+    let lineage = Default::default();
+    let tables = encode(&CheckpointTables { members_at: Some(at), members, machine, lineage });
     durable(|done| log.checkpoint(Checkpoint { applied: at, rows, gone, tables }, done))?;
     log.purge(at);
     durable(|done| log.save_vote(Vote { term: at.term, node: id, committed: false }, done))?;

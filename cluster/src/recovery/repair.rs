@@ -260,6 +260,7 @@ pub(crate) async fn repair_entry_bodies(cluster: &Cluster) -> Result<(), String>
             log.record_reset(reset, Box::new(move |result| drop(tell.send(result))));
             told.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
             log.truncate_from(index);
+            cluster.inner.local.history().truncate_from(index);
             return Ok(());
         }
     }

@@ -59,6 +59,7 @@ pub(crate) async fn receive<'c>(
     // A leader that timed out resends the snapshot while the first attempt is still fetching.
     let guard = cluster.inner.installing.try_lock().map_err(|_| InstallError::Busy)?;
     let received = cluster.inner.incoming_snapshot.lock().await.complete((from, last), parts)?;
+    cluster.admit_snapshot(last, &received.tables.lineage)?;
     // A leader that joined while this node was unreachable is listed only in the snapshot.
     let membership = received.tables.membership().map_err(|e| e.to_string())?;
     let sender = membership.nodes().find(|(id, _)| **id == from).map(|(_, member)| member.address.clone());

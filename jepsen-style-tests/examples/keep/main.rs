@@ -30,10 +30,11 @@ use jepsen_style_tests::tools::program;
 /// Brings a cluster into some state, and archives it in a folder.
 type Writer = fn(&Path);
 
-const PARTS: [(&str, Writer); 18] = [
+const PARTS: [(&str, Writer); 19] = [
     ("relay", relay::write),
     ("applications", applications::write),
     ("partners", relay::partners),
+    ("fork", relay::fork),
     ("fleet", fleet::write),
     ("cells", fleet::cells),
     ("watermarks", fleet::watermarks),
@@ -59,7 +60,7 @@ fn main() {
             std::fs::create_dir_all(folder).expect("a folder for the part");
             write(&std::path::absolute(folder).expect("a working directory"));
         }
-        _ => panic!("name the new archive, such as kept/feature-30.tar.gz"),
+        _ => panic!("name the new archive, such as kept/feature-31.tar.gz"),
     }
 }
 

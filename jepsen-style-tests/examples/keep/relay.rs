@@ -10,12 +10,13 @@ use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::peers::knot::{Knot, certificate};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::log_store::shell;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{program, wait_for};
 use serde_json::{Value, json};
 
-use crate::{archive, save, start_panel};
+use crate::{archive, save, start_panel, wait_checkpoints};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -212,4 +213,34 @@ pub fn partners(folder: &Path) {
     super::wait_checkpoints();
     nodes.set_route("log.example", &options);
     archive(&mut nodes, "", folder);
+}
+
+/// Waiting mail that node 3 has saved from a history that gave way, and the report of that.
+pub fn fork(folder: &Path) {
+    let mut nodes = kept::prepare("127.0.0.1:2653");
+    (1..=3).for_each(|id| nodes.start(id));
+    nodes.wait_accepting();
+    nodes.route("test.example", "127.0.0.1:2601");
+    for id in 1..=2 {
+        nodes.stop(id);
+    }
+    shell(nodes.dir(), "cp -a data/node-1 copy-1 && cp -a data/node-2 copy-2");
+    (1..=2).for_each(|id| nodes.start(id));
+    nodes.wait_accepting();
+    let mut client = Client::connect(1, &nodes.smtp(1)).expect("node 1 listens");
+    for n in 0..=MESSAGES {
+        let (name, octets) = octets(n);
+        let recipients: &[&str] = if n == MESSAGES { &["r1"] } else { &["r1", "r2"] };
+        assert!(client.transact(&name, recipients, &octets).id.is_some());
+    }
+    nodes.route("lost.example", "127.0.0.1:2601");
+    nodes.kill_all();
+    shell(nodes.dir(), "rm -r data/node-1 data/node-2 && mv copy-1 data/node-1 && mv copy-2 data/node-2");
+    (1..=2).for_each(|id| nodes.start(id));
+    nodes.route("later.example", "127.0.0.1:2601");
+    nodes.start(3);
+    wait_for("the merge", TIMEOUT, || nodes.stderr(3).contains("gave way is erased"));
+    wait_checkpoints();
+    save(&nodes, "forks.json", nodes.insist(&["cluster", "forks", "--json"]).stdout);
+    archive(&mut nodes, "forks.json", folder);
 }

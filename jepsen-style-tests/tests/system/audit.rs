@@ -138,6 +138,8 @@ admin | "fleet","action":"close","name":"la","dry_run":false | fleet drain la wi
 admin | "fleet","action":"take_over","name":"la","force":true,"dry_run":false | fleet take-over la --force
 admin | "fleet","action":"remove","name":"la","dry_run":false | fleet remove la
 admin | "fleet","action":"set","alone_after":"never" | fleet set --alone-after never
+admin | "cluster_forks" |
+admin | "cluster_forks","acknowledge":"a1" | cluster forks --acknowledge a1
 admin | "upgrade_hold","holds":true | upgrade hold
 admin | "upgrade_hold","holds":false | upgrade finish
 admin | "backup","action":"take","allows_stale":false | backup

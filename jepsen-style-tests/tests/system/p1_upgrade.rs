@@ -21,6 +21,7 @@
 //! | `kept/feature-28.tar.gz` | a folder for each of these, and a keeper with watermarks and an open hand-off |
 //! | `kept/feature-29.tar.gz` | rejected mail that is kept; `panel/rejected.rs` opens it |
 //! | `kept/feature-30.tar.gz` | a rotated secret; `authentication/sending/secret.rs` opens it |
+//! | `kept/feature-31.tar.gz` | marks, mail that was saved after a fork, and its report |
 //! | `kept/tag-35.tar.gz` | routes with TLS partners; `panel/tls_partners.rs` opens it |
 //! | `kept/tag-1007.tar.gz` | mail in two quarantines; `filter/sharing.rs` opens it |
 //! | `kept/tag-1008.tar.gz` | submitted mail and a domain's key; `authentication/applications.rs` opens it |
@@ -106,6 +107,17 @@ fn p1_directories_of_earlier_formats_open_and_lose_nothing() {
     nodes.wait_accepting();
     let routes = String::from_utf8_lossy(&nodes.ask(&["route", "list"]).stdout).into_owned();
     assert!(routes.contains(&pin) && routes.contains("mail.other.example:2525"), "{feature}: {routes}");
+}
+
+#[test]
+fn p1_saved_mail_and_the_report_of_a_fork_survive_an_upgrade() {
+    if !kept::can_be_opened() {
+        return;
+    }
+    let (nodes, files) = open("feature-31/fork", NO_NAME_SERVER);
+    let reports = std::fs::read(files.path().join("forks.json")).unwrap();
+    assert_eq!(nodes.insist(&["cluster", "forks", "--json"]).stdout, reports);
+    deliver_waiting_mail(&nodes);
 }
 
 #[test]

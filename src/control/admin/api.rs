@@ -77,6 +77,7 @@ requests! {
         ClusterUpdate(members::UpdateMember),
         ClusterRemove(members::RemoveMember),
         ClusterTransfer(members::TransferLeadership),
+        ClusterForks(super::forks::ListForks),
         UpgradeHold(upgrade::HoldLevel),
         DkimShow(dkim::ShowKeys),
         DkimNew(dkim::AddKey),

@@ -37,6 +37,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use super::answers::status::{Labels, Node, Status};
 use super::api::{LINE_BYTES_MAX, Request, RequestError, ResponseLine};
@@ -473,6 +474,18 @@ impl AdminClient {
         Box::pin(self.exchange(id, address, request, each))
     }
 
+    async fn connect(&self, id: u64, address: &str) -> anyhow::Result<TlsStream<TcpStream>> {
+        let open = async {
+            let stream = TcpStream::connect(address).await?;
+            let name = ServerName::try_from(holdfast_cluster::node_name(id))?;
+            self.tls.connect(name, stream).await.map_err(with_remedy)
+        };
+        timeout(Duration::from_secs(5), open)
+            .await
+            .with_context(|| format!("node {id} at {address} did not answer"))?
+            .with_context(|| format!("node {id} at {address}"))
+    }
+
     async fn exchange(
         &self,
         id: u64,
@@ -480,16 +493,13 @@ impl AdminClient {
         request: &Request,
         each: &mut dyn FnMut(Value),
     ) -> anyhow::Result<()> {
-        let open = async {
-            let stream = TcpStream::connect(address).await?;
-            let name = ServerName::try_from(holdfast_cluster::node_name(id))?;
-            self.tls.connect(name, stream).await.map_err(with_remedy)
+        // The cluster names a node's old address until `cluster update`. The certificate proves who answers.
+        let in_file = self.listed.peers.iter().find(|peer| peer.id == id && peer.admin != address);
+        let mut stream = match (self.connect(id, address).await, in_file) {
+            (Err(why), Some(peer)) => self.connect(id, &peer.admin).await.map_err(|_| why)?,
+            (connected, _) => connected?,
         };
         let context = || format!("node {id} at {address}");
-        let mut stream = timeout(Duration::from_secs(5), open)
-            .await
-            .with_context(|| format!("node {id} at {address} did not answer"))?
-            .with_context(context)?;
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
         let answered = async {

@@ -3,7 +3,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `operation` | the trait of an operation, and the policy that each must state |
-//! | `audit`, `config`, `customer`, `dkim`, `fleet`, `mailboxes`, `members`, `node` | the operations of one topic |
+//! | `audit`, `config`, `customer`, `dkim`, `fleet`, `forks`, `mailboxes`, `members`, `node` | the operations of one topic |
 //! | `panel`, `quarantine`, `queue`, `routes`, `sending`, `upgrade` | the same |
 //! | `backup`, `drill`, `logs`, `model`, `pki`, `trace` | operations that take several steps |
 //! | `api`, `requests.txt` | the requests and answer lines on the wire, and their pinned bytes |
@@ -34,6 +34,7 @@ pub mod dkim;
 pub mod drill;
 mod endings;
 pub mod fleet;
+pub mod forks;
 mod forward;
 pub mod forwarded;
 mod items;

@@ -109,7 +109,7 @@ impl Operations {
     }
 
     /// Proposes a command. Returns the queue's result and the entry's index, which is 0 if refused.
-    pub(super) fn propose(
+    pub(crate) fn propose(
         &self,
         command: Command,
         fence: Fence,

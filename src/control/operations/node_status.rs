@@ -118,6 +118,9 @@ pub struct NodeStatus {
     /// problems of `jobs`, so that a version without that field shows them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fleet_problems: Vec<String>,
+    /// What it knows of a fork of the history, until an operator has acknowledged that.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forks: Vec<String>,
     /// The datacenters whose changes of settings it may lack.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaited: Vec<String>,
@@ -270,7 +273,7 @@ impl NodeStatus {
         );
         let unverifiable =
             self.why_unverifiable.iter().map(|why| format!("receivers cannot verify its signatures: {why}"));
-        let others = self.reload_failures.iter().chain(&self.fleet_problems).cloned();
+        let others = self.forks.iter().chain(&self.reload_failures).chain(&self.fleet_problems).cloned();
         let others = others.chain(unsigned).chain(unverifiable).chain(self.block_list_problems.clone());
         let scanners = self
             .filter

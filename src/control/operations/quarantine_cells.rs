@@ -309,7 +309,7 @@ impl Operations {
         let answer = move || {
             let body = |id, number: usize| {
                 let row = shown_row(&lock(&queue), id)?;
-                cluster.body(*row.bodies.get(number)?).ok()
+                row.read_body(number, |index| cluster.body(index)).ok()
             };
             match question {
                 Question::Sizes => {

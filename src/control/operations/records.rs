@@ -7,6 +7,7 @@ use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_cluster::{Cluster, Fence, LogIndex, PlacementProof, ProposeError};
 use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::content::digest;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
 use super::context::{LEASE_TIMEOUT, Operations, confirm, restoring};
@@ -104,6 +105,9 @@ pub async fn commit(
     {
         key.sign(&mut body);
         *size = body.len() as u64;
+    }
+    if let Some((envelope, _)) = &mut change.notice {
+        intake.queue().bind_content(envelope, vec![digest(&body)]);
     }
     change.check().map_err(OperationError::Invalid)?;
     let notice = change.notice.clone();

@@ -39,9 +39,7 @@ impl Operations {
         let cluster = self.cluster.clone();
         let read = move |StoredMessage { row, source }| match source {
             Some(_) => fetched.get(&row.id).cloned().unwrap_or_default(),
-            None => {
-                Heading::of(&row.bodies.first().and_then(|it| cluster.body(*it).ok()).unwrap_or_default())
-            }
+            None => Heading::of(&row.read_body(0, |index| cluster.body(index)).unwrap_or_default()),
         };
         holdfast_cluster::blocking(|| all.into_iter().map(read).collect()).await.map_err(read_interrupted)
     }
@@ -56,7 +54,7 @@ impl Operations {
                 .await
                 .map_err(read_interrupted)?,
         };
-        body.ok_or_else(unreadable)
+        body.and_then(|body| message.row.read_body(number, |_| Ok(body)).ok()).ok_or_else(unreadable)
     }
 
     /// Reads a message's stored bytes, up to the first piece that goes beyond `bytes_max`.

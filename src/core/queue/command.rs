@@ -15,6 +15,7 @@ use super::record_change::RecordsCommand;
 use super::restore_step::RestoreStep;
 use super::shared_settings::step::SettingsStep;
 use super::tables::audit::AuditEvent;
+use super::tables::forks::ForkStep;
 use super::tables::greylist::GreylistKey;
 use super::tables::mailboxes::ListChange;
 use super::tables::models::ModelStep;
@@ -190,6 +191,11 @@ pub enum Command {
         /// The recipients, by message. They replace the node's last list.
         open: Vec<(MessageId, Vec<u16>)>,
     },
+    /// Reports a fork of the history, or acknowledges that. Needs [`feature_level::FORKS`].
+    Fork {
+        /// The step.
+        step: ForkStep,
+    },
 }
 
 impl Command {
@@ -220,6 +226,7 @@ impl Command {
             Command::Fleet { change } => change.required_level(),
             Command::Loan { .. } => feature_level::LENDING,
             Command::HandOffs { .. } => feature_level::HAND_OFFS,
+            Command::Fork { .. } => feature_level::FORKS,
             Command::Settings { step } => step.required_level(),
             Command::Refusals { .. } => feature_level::SENDING,
             Command::Quarantine { act: QuarantineAct::Return, .. } => feature_level::REJECTIONS,

@@ -38,13 +38,14 @@
 //! | 28 | a former leader's open hand-offs; a keeper's watermarks, in the small tables |
 //! | 29 | rejected mail that is kept; the record by which a restore stays unfinished |
 //! | 30 | keys of signatures that replace the cluster's first secret |
+//! | 31 | marks of leaders in the log; the table of forks, and the tags 1012 and 1013 |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 30;
+pub const NEWEST: u8 = 31;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -126,6 +127,8 @@ pub const REJECTIONS: u8 = 29;
 pub const OPEN_RESTORES: u8 = REJECTIONS;
 /// The level that a rotation of the cluster's secret needs. Older nodes would go on with the first key.
 pub const SIGNING_KEYS: u8 = 30;
+/// The level from which nodes notice a fork of their history, and save its mail.
+pub const FORKS: u8 = 31;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -30,6 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use super::feature_level;
 use super::fleet::Custody;
+use super::origin::Origin;
 use super::outgoing::Outgoing;
 use super::quarantine::judgement::{Class, Judged, Judgement, QuarantineOwner};
 use super::quarantine::options::Days;
@@ -271,11 +272,17 @@ tagged! {
         1010 is_sender_verified: bool,
         /// The days of quarantine that each recipient's domain had at acceptance.
         1011 quarantine_days: BTreeMap<String, u16>,
+        /// The CRC-32 of each body at acceptance. It binds the [content](super::content) to the envelope.
+        1012 digests: Vec<u32>,
+        /// Set for mail that was saved from a history that gave way.
+        1013 origin: Option<Box<Origin>>,
     }
 }
 
 /// The tag of an envelope's `quarantine_owners`. Members that know it also take bounces at SRS addresses.
 pub const HOLDERS_TAG: Tag = Tag(1007);
+/// The tag of an envelope's `digests`.
+pub const DIGESTS_TAG: Tag = Tag(1012);
 /// The tag of an envelope's `prefix`.
 pub const PREFIX_TAG: Tag = Tag(1001);
 /// The tag of an envelope's `is_submitted`.

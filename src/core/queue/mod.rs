@@ -14,6 +14,7 @@
 //! | `content` | the bytes that leave: prefix and pieces |
 //! | `outgoing` | the mark and the limits of mail that customers send |
 //! | `owners` | the customer for whom a recipient was accepted |
+//! | `origin` | the former name of mail that was saved after a fork |
 //! | `pieces` | parts of large messages before acceptance |
 //! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
 //! | `hand_offs` | the transactions that former leaders have not finished |
@@ -48,6 +49,8 @@ pub mod feature_level;
 mod fixture;
 pub mod fleet;
 #[cfg(test)]
+mod fork_tests;
+#[cfg(test)]
 mod golden;
 pub mod hand_offs;
 pub mod ids;
@@ -64,6 +67,7 @@ pub mod named_setting;
 pub mod notice;
 mod observer;
 mod operator_commands;
+pub mod origin;
 pub mod outgoing;
 mod owners;
 pub mod pieces;
@@ -104,4 +108,4 @@ pub use observer::StatePart;
 pub use settings::DomainSettings;
 pub use state::Queue;
 pub use tables::routes::RouteEntry;
-pub use trace_ids::ids_in;
+pub use trace_ids::{ids_in, own_id};

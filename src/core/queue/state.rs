@@ -21,6 +21,7 @@ use super::quarantine::{QuarantineOwner, Usage};
 use super::rejected_index::RejectedIndex;
 use super::tables::RowTables;
 use super::tables::audit::AuditLog;
+use super::tables::forks::Forks;
 use super::tables::greylist::{GreylistDecision, GreylistKeys};
 use super::tables::mailboxes::{self, MailboxList, MailboxLookup};
 use super::tables::models::{ModelId, StoredModel};
@@ -299,6 +300,11 @@ impl Queue {
     /// Returns the learned models that the log has, whole or in part.
     pub fn models(&self) -> &std::collections::BTreeMap<ModelId, StoredModel> {
         &self.row_tables.models.all
+    }
+
+    /// Returns what the cluster remembers of forks of its history.
+    pub fn forks(&self) -> &Forks {
+        &self.row_tables.forks
     }
 
     /// Returns the revoked operators.

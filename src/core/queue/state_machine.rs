@@ -146,6 +146,12 @@ impl Queue {
             }
             return answer;
         }
+        let origin = envelope.extensions.tagged.origin.as_deref().copied();
+        if origin.is_some_and(|origin| self.row_tables.forks.is_saved(origin)) {
+            erase.push(at.index);
+            self.drop_pieces(id, erase);
+            return CommandResult::Done;
+        }
         if let Err(refusal) = self.admit_message(id, &envelope, size, &pieces) {
             erase.push(at.index);
             self.drop_pieces(id, erase);
@@ -160,7 +166,10 @@ impl Queue {
             self.tables.pieces.remove(&id).unwrap_or_default().bodies().collect()
         };
         let accepted = (at.term.0, at.index);
-        self.insert(at, Message { id, envelope, size, accepted, bodies }, FleetChange::Accepted);
+        // No session copies saved mail to the keepers.
+        let news = if origin.is_some() { FleetChange::Changed } else { FleetChange::Accepted };
+        origin.into_iter().for_each(|origin| self.row_tables.forks.note_saved(origin, self.tables.now));
+        self.insert(at, Message { id, envelope, size, accepted, bodies }, news);
         CommandResult::Accepted
     }
 
@@ -185,6 +194,10 @@ impl Queue {
         }
         if self.fleet().is_some_and(FleetTable::refuses_mail) {
             return Err(CommandResult::Withdrawn);
+        }
+        // Saved mail has had its 250.
+        if envelope.extensions.tagged.origin.is_some() {
+            return Ok(());
         }
         // The limits come last, because a message that passes them is counted at once.
         let Some(outgoing) = envelope.outgoing() else { return Ok(()) };
@@ -473,6 +486,10 @@ fn may_be_newer(command: &[u8]) -> bool {
 }
 
 impl StateMachine for Queue {
+    fn allows_marks(&self) -> bool {
+        self.level() >= feature_level::FORKS
+    }
+
     fn attach(&mut self, rows: Arc<dyn RowSource>) {
         let store = |from| MessageStore::with_rows(&rows, from);
         self.messages = store(0);
@@ -495,6 +512,9 @@ impl StateMachine for Queue {
     }
 
     fn apply(&mut self, at: LogPosition, command: &[u8], body_bytes: u32) -> Result<ApplyResult, ApplyError> {
+        if self.allows_marks() {
+            self.row_tables.forks.note_command(at, || self.messages.totals().messages as u64);
+        }
         let mut erase = Vec::new();
         let decoded = Command::decode(command);
         let journalled = decoded.as_ref().ok().and_then(|command| self.journalled(command));
@@ -567,7 +587,7 @@ impl StateMachine for Queue {
         if cfg!(debug_assertions) {
             self.check_touched();
         }
-        debug_assert!(erase.iter().all(|body| *body <= at.index), "only committed bodies are erased");
+        assert!(erase.iter().all(|body| *body <= at.index), "only committed bodies are erased");
         Ok(ApplyResult { outcome: answer.encode(), erase })
     }
 

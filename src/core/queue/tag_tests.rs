@@ -126,7 +126,7 @@ fn the_prefix_leaves_first_and_counts_in_the_size() {
     world.apply(allow(known_tags::all()), 0);
     world.apply(accept_with_prefix(1), 4);
     let message = world.queue.message(id(1)).unwrap();
-    let parts: Result<Vec<_>, ()> = Content::of(&message, &[0]).parts(|_| Ok("body".into())).collect();
+    let parts: Result<Vec<_>, _> = Content::of(&message, &[0]).parts(|_| Ok("body".into())).collect();
     assert_eq!((parts.unwrap().concat(), Content::of(&message, &[0]).size()), (b"X-A: b\r\nbody".into(), 12));
 }
 

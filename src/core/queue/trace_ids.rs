@@ -16,6 +16,11 @@ pub fn ids_in(octets: &[u8]) -> Vec<MessageId> {
     begins.filter_map(|at| id_of(&octets[at..octets.len().min(at + HEADER_BYTES_MAX)])).collect()
 }
 
+/// Returns the id in the trace header with which `body` begins. Local DSNs and reports have none.
+pub fn own_id(body: &[u8]) -> Option<MessageId> {
+    body.starts_with(BEGINS).then(|| id_of(&body[..body.len().min(HEADER_BYTES_MAX)]))?
+}
+
 fn id_of(header: &[u8]) -> Option<MessageId> {
     let header = &header[..memmem::find(header, b"; ").unwrap_or(header.len())];
     let ours = &header[memmem::find(header, OURS)? + OURS.len()..];

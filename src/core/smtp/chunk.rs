@@ -18,7 +18,7 @@ pub struct Reader {
 impl Reader {
     /// A chunk of so many octets begins. The one before must be over.
     pub fn begin(&mut self, octets: u64) {
-        debug_assert_eq!(self.left, 0, "a chunk within a chunk");
+        assert_eq!(self.left, 0, "a chunk within a chunk");
         self.left = octets;
     }
 

@@ -14,7 +14,7 @@ use super::lifeline::Lifeline;
 use crate::signals::{SignalAction, Signals};
 
 /// Replaces this process by a node. Returns only on failure.
-pub(super) fn exec_node(program: &Path, arguments: Vec<OsString>) -> io::Error {
+pub(crate) fn exec_node(program: &Path, arguments: Vec<OsString>) -> io::Error {
     Command::new(program).args(arguments).stdin(Stdio::null()).exec()
 }
 

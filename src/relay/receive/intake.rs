@@ -20,6 +20,7 @@ use holdfast_base::sync::lock;
 use holdfast_cluster::{Cluster, Fence, PlacementProof, ProposeError};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
+use holdfast_core::queue::content::digest;
 use holdfast_core::queue::fleet::{Custody, FleetTable, SharedRow};
 use holdfast_core::queue::ids::IdGenerator;
 use holdfast_core::queue::message::Envelope;
@@ -313,7 +314,7 @@ impl Intake {
         bytes: Bytes,
         copy: Option<FirstCopy>,
     ) -> Result<PieceRef, AcceptOutcome> {
-        let piece = PieceRef { bytes: bytes.len() as u32, digest: crc32fast::hash(&bytes) };
+        let piece = PieceRef { bytes: bytes.len() as u32, digest: digest(&bytes) };
         let deadline = clock::after(self.accept_timeout);
         let command = Command::Piece { id, seq, piece };
         let is_copied = async {
@@ -374,7 +375,7 @@ impl Intake {
         (pieces, copy): (Vec<PieceRef>, Option<FirstCopy>),
     ) -> AcceptOutcome {
         assert!(pieces.is_empty() || body.is_empty(), "a message is one body, or pieces");
-        debug_assert_eq!(size, body.len() as u64 + pieces.iter().map(|it| u64::from(it.bytes)).sum::<u64>());
+        assert_eq!(size, body.len() as u64 + pieces.iter().map(|it| u64::from(it.bytes)).sum::<u64>());
         // The link may have filled since MAIL, and after the proposal no 451 is certain.
         if pieces.is_empty()
             && self.handles.fleet.has_slow_copies()
@@ -382,7 +383,13 @@ impl Intake {
         {
             return AcceptOutcome::NotAccepted;
         }
-        self.queue().note_owners(&mut envelope);
+        let digests =
+            if pieces.is_empty() { vec![digest(&body)] } else { pieces.iter().map(|it| it.digest).collect() };
+        {
+            let queue = self.queue();
+            queue.note_owners(&mut envelope);
+            queue.bind_content(&mut envelope, digests);
+        }
         let accept = Command::Accept { id, envelope, size, pieces };
         let deadline = clock::after(self.accept_timeout);
         let reply = match self.propose(&accept, body.clone(), true, deadline).await {

@@ -51,7 +51,7 @@ impl MessageBuffer {
 
     /// Returns the bytes behind our own fields, and their offset. No piece may have been cut.
     pub(super) fn clients_bytes(&mut self) -> (&mut [u8], usize) {
-        debug_assert_eq!(self.size, self.bytes.len() as u64);
+        assert_eq!(self.size, self.bytes.len() as u64);
         let start = self.trace_bytes as usize;
         (&mut self.bytes[start..], start)
     }
@@ -105,7 +105,7 @@ impl MessageBuffer {
 
     /// Puts fields of ours before the client's first byte.
     pub(super) fn add_fields(&mut self, fields: &str) {
-        debug_assert_eq!(self.size, self.bytes.len() as u64);
+        assert_eq!(self.size, self.bytes.len() as u64);
         let at = self.trace_bytes as usize;
         let added = fields.len();
         let before = self.bytes.len();

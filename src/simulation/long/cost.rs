@@ -2,7 +2,7 @@
 //!
 //! Valgrind counts two runs of equal simulated length, which differ only in their number of
 //! messages. The count is that of the profile `simulation`, with the simulated disk, network and
-//! client. It leaves out openraft's debug checks, which a release omits.
+//! client. It leaves out openraft's validation of its state, which a release omits.
 
 use std::process::Command;
 use std::sync::Arc;

@@ -8,4 +8,5 @@ mod matrix;
 mod models;
 mod outgoing;
 mod random_faults;
+mod restores;
 mod schedules;

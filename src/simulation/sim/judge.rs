@@ -10,7 +10,7 @@ use holdfast_control::operations::error::OperationError;
 use holdfast_core::queue::Queue;
 
 use super::mail::{Told, is_long, marked};
-use super::relay::{NODES, place_of};
+use super::relay::{NODES, Running, place_of};
 use super::world::World;
 use super::{record_writers, sites};
 
@@ -26,7 +26,10 @@ pub fn is_settled(world: &World) -> bool {
     let is_empty = |queue: &Queue| {
         queue.totals().messages + queue.copy_totals().messages == 0 && queue.quarantine_usage(None).items == 0
     };
-    running.len() == world.nodes.len() && running.values().all(|node| is_empty(&lock(&node.queue)))
+    let has_old_log = |node: &Running| !node.cluster.set_aside_logs().unwrap().is_empty();
+    running.len() == world.nodes.len()
+        && !running.values().any(has_old_log)
+        && running.values().all(|node| is_empty(&lock(&node.queue)))
 }
 
 /// What came of a run.
@@ -119,6 +122,7 @@ pub fn judge(world: &World) -> Result<Summary, String> {
         let settled: Vec<u32> = mail.taken.keys().map(settled).collect();
         let wrong = match mail.told {
             _ if settled.contains(&2) => Some("was taken, and its sender told that it failed"),
+            _ if ledger.restores.as_ref().is_some_and(|it| it.excuses(*number, mail.told)) => None,
             Told::Accepted if settled.contains(&0) => Some("was acknowledged and is lost"),
             Told::Refused if settled.contains(&1) => Some("was refused and taken"),
             Told::Nothing if settled.contains(&0) && settled.contains(&1) => Some("was half accepted"),

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `host`, `world`, `chance` | machines, network, time and randomness |
 //! | `relay`, `clients`, `customers`, `record_writers`, `submitters`, `judged_mail`, `services`, `sites` | the processes and their addresses |
-//! | `nemesis`, `hold` | random faults, and faults at a chosen moment |
+//! | `nemesis`, `hold`, `restores` | random faults; faults at a chosen moment; disks that go back in time |
 //! | `mail`, `watch`, `succession`, `judge` | the evidence and its checks |
 //! | `fleet`, `datacenters` | three clusters under the faults of datacenters; their evidence |
 //! | `matrix` | parts that half work: each part, each way to fail, each place |
@@ -30,6 +30,7 @@ pub mod matrix;
 pub mod nemesis;
 pub mod record_writers;
 pub mod relay;
+pub mod restores;
 pub mod services;
 pub mod sites;
 pub mod submitters;

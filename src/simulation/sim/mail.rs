@@ -14,6 +14,7 @@ use super::chance::Chance;
 use super::datacenters::Datacenters;
 use super::hold::Hold;
 use super::relay::{NODES, place_of};
+use super::restores::Restores;
 use super::sites::is_refused;
 use super::succession::Succession;
 
@@ -156,6 +157,8 @@ pub struct Ledger {
     pub hold: Hold,
     /// The time, for all hosts the same.
     pub now: Duration,
+    /// Set in a run that puts back old copies of disks.
+    pub restores: Option<Restores>,
     /// Set for a fleet.
     pub datacenters: Option<Datacenters>,
     /// The disks of each cluster in a row, with those that were destroyed.
@@ -186,6 +189,7 @@ impl Ledger {
             succession: Succession::default(),
             hold: Hold::default(),
             now: Duration::ZERO,
+            restores: None,
             datacenters: is_fleet.then(Datacenters::default),
             disks,
         }
@@ -206,7 +210,8 @@ impl Ledger {
         let waits = |r: &String, taken: u32| taken == 0 && mail.noticed[r] == 0;
         let waiting: Vec<&String> =
             mail.taken.iter().filter(|(r, n)| waits(r, **n)).map(|(r, _)| r).collect();
-        if told == Told::Accepted && !waiting.is_empty() {
+        let is_older_than_restore = self.restores.as_ref().is_some_and(|it| it.was_sent_before(number));
+        if told == Told::Accepted && !waiting.is_empty() && !is_older_than_restore {
             let all = marks_of(number);
             let least = match waiting.iter().all(|r| is_refused(r)) {
                 // Only a notice may be left, which has the message's header.
@@ -231,7 +236,7 @@ impl Ledger {
 
     /// A customer has the final dot of a node's, in a term. P4: once a leader knows that a copy was taken, its successor may not, and nobody else.
     pub fn handed_off(&mut self, node: u64, copy: Option<&Copy>) {
-        if self.datacenters.is_some() {
+        if self.datacenters.is_some() || self.restores.is_some() {
             return;
         }
         if !self.has_slow_customers {
@@ -250,6 +255,9 @@ impl Ledger {
 
     /// Notes that `peer` has handed off a message for `recipient`, and checks the bounds of P4.
     pub fn handed_off_by(&mut self, peer: Peer, number: u64, recipient: &str) {
+        if self.restores.is_some() {
+            return;
+        }
         if let Some(other) = self.last_peer.insert((number, recipient.into()), peer) {
             let (earlier, later) = if other.dot_at <= peer.dot_at { (other, peer) } else { (peer, other) };
             self.last_peer.insert((number, recipient.into()), later);
@@ -318,8 +326,8 @@ impl Ledger {
                 None => self.wrong.push(format!("a notice about {recipient} of message {number}")),
             }
             let known = self.notices.entry((number, recipient.to_string())).or_insert_with(|| own.clone());
-            // An heir bounces again what its home had not told it.
-            if *known != own && self.datacenters.is_none() {
+            // An heir bounces again what its home had not told it, and so does a restored node.
+            if *known != own && self.datacenters.is_none() && self.restores.is_none() {
                 self.wrong
                     .push(format!("two notices, {known} and {own}, about {recipient} of message {number}"));
             }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::net::sim::Link;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::index::sim::Lie;
@@ -233,6 +234,8 @@ fn one(world: &mut World) -> Vec<(Duration, Back)> {
             disk.set_capacity(disk.used_bytes() + world.chance.below(12 << 20));
             vec![(soon, Back::Room(id))]
         }
+        // With a restore, it would be the second loss of data.
+        Fault::Rot if lock(&world.ledger).restores.is_some() => vec![],
         Fault::Rot => {
             let id = world.rotten;
             let with_power = !world.chance.next().is_multiple_of(3);

@@ -113,6 +113,8 @@ pub struct Seen {
     pub ended: Option<String>,
     /// It was told to stop, and has done what it does before it ends.
     pub has_stopped: bool,
+    /// Its history has given way to another, and it wants to be started again.
+    pub has_given_way: bool,
 }
 
 pub type Shown = Arc<Mutex<Seen>>;
@@ -235,8 +237,12 @@ impl Files {
                 let shown = shown.clone();
                 move |why: &str| lock(&shown).ended = Some(why.to_owned())
             };
-            let place =
-                NodeStorage { disk: Arc::new(disk), index: Box::new(shelf), keys, end: Arc::new(end) };
+            let restart = {
+                let shown = shown.clone();
+                Box::new(move || lock(&shown).has_given_way = true)
+            };
+            let end = Arc::new(end);
+            let place = NodeStorage { disk: Arc::new(disk), index: Box::new(shelf), keys, end, restart };
             let settings = cluster_settings(&config, tls, place, &log, &queue);
             let (tell, told) = tokio::sync::oneshot::channel();
             tokio::spawn(holdfast_cluster::run(settings, queue.clone(), |started| drop(tell.send(started))));

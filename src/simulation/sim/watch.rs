@@ -40,6 +40,17 @@ impl Watch {
                 || (running.cluster.permit().map(|p| p.term().0), running.cluster.leading().map(|t| t.0));
             let Some((permit, leads)) = nodes[id].within(now, look) else { continue };
             may_deliver.extend(permit.map(|term| (*id, term)));
+            // A restored node forgets its votes, so a term can have two leaders.
+            if ledger.restores.is_some() {
+                continue;
+            }
+            if now.as_millis().is_multiple_of(500)
+                && let Some(Some(leader)) = nodes[id].within(now, || running.cluster.refused_leader())
+            {
+                return Err(format!(
+                    "at {now:?}: node {id} refuses node {leader}, although no disk went back"
+                ));
+            }
             if let Some(term) = leads {
                 let is_new =
                     ledger.succession.leads(*id, term).map_err(|why| format!("at {now:?}: {why}"))?;

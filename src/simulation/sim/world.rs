@@ -161,6 +161,12 @@ impl World {
         }
     }
 
+    /// Gives another disk to node `id`, which is down.
+    pub fn replace_disk(&mut self, id: u64, disk: SimDisk) {
+        lock(&self.ledger).disks[id as usize - 1] = disk.clone();
+        self.nodes.get_mut(&id).expect("a node").disk = disk;
+    }
+
     /// Starts every node and every customer.
     pub fn boot_all(&mut self) {
         for id in 1..=self.nodes.len() as u64 {
@@ -227,6 +233,7 @@ impl World {
         self.now += step;
         lock(&self.ledger).now = self.now;
         let mut over = Vec::new();
+        let mut forked = Vec::new();
         for (id, shown) in &self.shown {
             let seen = lock(shown);
             // Who has to write before it can start may find no room for that; as it runs, that is no reason to end.
@@ -234,7 +241,9 @@ impl World {
             let has_failed = |why: &String| self.fails.contains(id) && why.contains("Input/output error");
             let may_end =
                 seen.ended.as_ref().is_some_and(has_failed) || seen.ended.as_ref().is_some_and(lacks_room);
-            if seen.has_stopped || seen.ended.is_some() && may_end {
+            if seen.has_given_way {
+                forked.push(*id);
+            } else if seen.has_stopped || seen.ended.is_some() && may_end {
                 over.push(*id);
             } else if let Some(why) = &seen.ended {
                 if let Some(dir) = std::env::var_os("HOLDFAST_SIM_DUMP") {
@@ -244,6 +253,14 @@ impl World {
             }
         }
         over.into_iter().for_each(|id| self.kill(id, true));
+        for id in forked {
+            if lock(&self.ledger).restores.is_none() {
+                return Err(format!("node {id} saw a fork at {:?}, although no disk went back", self.now));
+            }
+            *self.faults.entry("Fork".into()).or_default() += 1;
+            self.kill(id, true);
+            self.boot(id);
+        }
         self.watch.look(&self.shown, &self.nodes, &mut lock(&self.ledger))?;
         if self.now.as_millis().is_multiple_of(100) {
             let applied = self.running().into_iter().map(|(id, node)| (id, *node.cluster.applied().borrow()));

@@ -19,9 +19,8 @@ use chrono::SecondsFormat;
 use holdfast_base::clock;
 use holdfast_core::queue::MessageId;
 use holdfast_events::maillog::sanitize;
-
-use super::inventory::Mail;
-use super::survivor::Survivor;
+use holdfast_node::stopped_log::inventory::Mail;
+use holdfast_node::stopped_log::survivor::Survivor;
 
 /// Longest line that is read. Written lines stay below half of it.
 const LINE_BYTES_MAX: u64 = 4096;

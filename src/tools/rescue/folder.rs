@@ -39,9 +39,8 @@ use holdfast_cluster::{Bytes, ReadError};
 use holdfast_core::queue::Message;
 use holdfast_core::queue::content::Content;
 use holdfast_core::queue::message::RecipientState;
+use holdfast_node::stopped_log::survivor::Survivor;
 use serde_json::{Value, json};
-
-use super::survivor::Survivor;
 
 /// The subfolder for quarantined mail, which nobody should send on unseen.
 pub const QUARANTINE_FOLDER: &str = "quarantine";

@@ -2,8 +2,6 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `survivor` | the queue that a directory's checkpoint and entries yield |
-//! | `inventory` | its messages, verified; also those that damage has cut off from the queue |
 //! | `folder` | `store export --to`: message and envelope files |
 //! | `relay`, `export_progress` | `store export --send-to`: the SMTP client, and its record of hand-offs |
 //! | `recover` | `cluster recover`: the checks, and the state that the survivor continues with |
@@ -13,7 +11,5 @@
 
 pub mod export_progress;
 pub mod folder;
-pub mod inventory;
 pub mod recover;
 pub mod relay;
-pub mod survivor;

@@ -36,13 +36,12 @@ use holdfast_core::queue::tables::audit::{AuditEvent, Stage};
 use holdfast_core::queue::tables::models::ModelStep;
 use holdfast_core::queue::{Command, Message};
 use holdfast_node::at_rest_keys;
+use holdfast_node::stopped_log::inventory::{self, Finding, Mail, OnFinding};
+use holdfast_node::stopped_log::survivor::{Extent, Survivor};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::log::offline::AmbiguousTail;
 use holdfast_storage::{Keyring, OpenError};
-
-use super::inventory::{self, Finding, Mail, OnFinding};
-use super::survivor::{Extent, Survivor};
 
 /// Time for a connection to another member.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);

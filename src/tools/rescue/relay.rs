@@ -21,6 +21,7 @@ use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
 use holdfast_core::queue::{Message, drill_domain};
 use holdfast_core::smtp::data::Encoder;
 use holdfast_core::smtp::reply::ReceivedReply;
+use holdfast_node::stopped_log::survivor::Survivor;
 use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, Dialer};
 use holdfast_relay::deliver::client::credentials::HostCredentials;
 use holdfast_relay::deliver::client::envelope::{EnvelopeCommands, envelope_commands};
@@ -30,7 +31,6 @@ use holdfast_relay::deliver::tls::requirement::TlsRequirement;
 use serde::Serialize;
 
 use super::export_progress::ExportProgress;
-use super::survivor::Survivor;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for any reply; that of the final dot needs the most (RFC 5321 §4.5.3.2.6).

@@ -1,4 +1,5 @@
-//! The `Disk` edge: all file I/O of the log. Names are plain file names in one data directory.
+//! The `Disk` edge: all file I/O of the log. A name is that of a file in one data directory, or
+//! `FOLDER/FILE`.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -34,6 +35,24 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_dir(&self) -> io::Result<()>;
     /// Free octets on the file system.
     fn free_bytes(&self) -> io::Result<u64>;
+
+    /// Creates a folder unless it exists. By default, a folder is only the beginning of names.
+    fn create_folder(&self, _folder: &str) -> io::Result<()> {
+        Ok(())
+    }
+    /// Names of the files in a folder; none if it does not exist.
+    fn list_folder(&self, folder: &str) -> io::Result<Vec<String>> {
+        let within = |name: &String| Some(name.strip_prefix(folder)?.strip_prefix('/')?.to_owned());
+        Ok(self.list()?.iter().filter_map(within).collect())
+    }
+    /// Makes a folder's entries durable, together with [`Disk::sync_dir`].
+    fn sync_folder(&self, _folder: &str) -> io::Result<()> {
+        Ok(())
+    }
+    /// Removes an empty folder if it exists. Not durable before [`Disk::sync_dir`].
+    fn remove_folder(&self, _folder: &str) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Zeros in one write.

@@ -34,6 +34,7 @@ fn is_store_entry(name: &str) -> bool {
     matches!(name, "LOCK" | "superblock" | "superblock.new" | "superblock.damaged" | "index" | "index.aside")
         || matches!(name, "trace" | "refusals" | "uptime")
         || name.starts_with("index-key-")
+        || name.starts_with("fork-")
         || name.strip_prefix("summary-").is_some_and(|id| id.parse::<u64>().is_ok())
         || name.strip_prefix("segment-").is_some_and(|slot| slot.parse::<u32>().is_ok())
 }

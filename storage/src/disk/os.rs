@@ -104,12 +104,7 @@ impl Disk for OsDisk {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in self.dir.read_dir()? {
-            names.push(entry?.file_name().to_string_lossy().into_owned());
-        }
-        names.sort();
-        Ok(names)
+        names_in(&self.dir)
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
@@ -145,6 +140,33 @@ impl Disk for OsDisk {
         let stat = rustix::fs::statvfs(&self.dir)?;
         Ok(free.insert((stat.f_bavail * stat.f_frsize, now + FREE_BYTES_LIFETIME)).0)
     }
+
+    fn create_folder(&self, folder: &str) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(self.dir.join(folder))
+    }
+
+    fn list_folder(&self, folder: &str) -> io::Result<Vec<String>> {
+        let path = self.dir.join(folder);
+        if path.try_exists()? { names_in(&path) } else { Ok(Vec::new()) }
+    }
+
+    fn sync_folder(&self, folder: &str) -> io::Result<()> {
+        File::open(self.dir.join(folder))?.sync_all()
+    }
+
+    fn remove_folder(&self, folder: &str) -> io::Result<()> {
+        let path = self.dir.join(folder);
+        if path.try_exists()? { std::fs::remove_dir(path) } else { Ok(()) }
+    }
+}
+
+fn names_in(dir: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in dir.read_dir()? {
+        names.push(entry?.file_name().to_string_lossy().into_owned());
+    }
+    names.sort();
+    Ok(names)
 }
 
 /// open(2): past the page cache.

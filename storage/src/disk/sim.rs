@@ -193,6 +193,33 @@ impl SimDisk {
         SimDisk { state: Arc::new(Mutex::new(state)), is_alive: Arc::new(AtomicBool::new(true)) }
     }
 
+    /// A copy of the directory as a process sees it now, like a snapshot of a virtual machine's disk.
+    pub fn copy(&self, seed: u64) -> SimDisk {
+        self.copy_by(seed, SimDisk::contents)
+    }
+
+    /// A copy of the files as they were last synced.
+    pub fn synced_copy(&self) -> SimDisk {
+        self.copy_by(0, SimDisk::medium)
+    }
+
+    fn copy_by(&self, seed: u64, read: fn(&SimDisk, &str) -> Vec<u8>) -> SimDisk {
+        let copy = SimDisk::new(seed);
+        let (mark, sync_takes) = {
+            let s = self.state();
+            (s.mark.clone(), s.sync_takes)
+        };
+        copy.watch(&mark);
+        for name in self.list().expect("a simulated disk lists its files") {
+            let file = copy.create(&name).expect("the copy is empty");
+            let written = file.write_at(&read(self, &name), 0).and_then(|()| file.sync_data());
+            written.expect("the copy has no faults");
+        }
+        copy.sync_dir().expect("the copy has no faults");
+        copy.set_sync_time(sync_takes.0, sync_takes.1);
+        copy
+    }
+
     /// The same directory, for another process.
     pub fn for_process(&self) -> SimDisk {
         SimDisk { state: self.state.clone(), is_alive: Arc::new(AtomicBool::new(true)) }
@@ -270,6 +297,14 @@ impl SimDisk {
             if !seen.contains_key(&name) && s.random() & 1 == 0 {
                 names.remove(&name);
             }
+        }
+        // A rename is atomic: the file has its old name or its new one.
+        for (old, id) in s.synced_names.iter().filter(|(name, _)| !seen.contains_key(*name)) {
+            match seen.iter().find(|(_, other)| *other == id) {
+                Some((new, _)) if names.get(new) == Some(id) => names.remove(old),
+                Some(_) => names.insert(old.clone(), *id),
+                None => None,
+            };
         }
         s.names = names.clone();
         s.synced_names = names;

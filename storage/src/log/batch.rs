@@ -39,7 +39,7 @@ pub(crate) fn lay_out<T>(
     start: u32,
     segment_bytes: u64,
 ) -> Batch<T> {
-    debug_assert!((start as u64).is_multiple_of(BLOCK_BYTES));
+    assert!((start as u64).is_multiple_of(BLOCK_BYTES));
     bytes.clear();
     let room = (segment_bytes - start as u64).min(BATCH_BYTES_MAX as u64) as usize;
     let mut placed = Vec::with_capacity(waiting.len().min(room / HEADER_BYTES));
@@ -67,7 +67,7 @@ pub(crate) fn lay_out<T>(
         for record in records {
             record::write(bytes, record, keys, start + bytes.len() as u32);
         }
-        debug_assert_eq!(bytes.len(), length);
+        assert_eq!(bytes.len(), length);
     }
     bytes.resize(bytes.len().next_multiple_of(BLOCK_BYTES as usize), 0);
     let end = start + bytes.len() as u32;

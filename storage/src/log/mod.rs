@@ -16,11 +16,13 @@
 //! | `open`, `salvage` | start from an intact or a damaged directory |
 //! | `recovery`, `folding`, `scan` | first step of a start: parse one segment, summarize it, classify the faults of all |
 //! | `replay`, `replay_rows`, `opened` | last steps of a start: rebuild the state, update the superblock |
+//! | `folder` | a log that is set aside |
 //! | `dump`, `forensics`, `offline` | read-only inspection |
 
 mod batch;
 mod checkpoint;
 pub mod dump;
+pub mod folder;
 mod folding;
 pub mod forensics;
 mod heads;
@@ -54,7 +56,7 @@ use bytes::Bytes;
 
 use crate::codec::{self, SalvageReset, Vote};
 use crate::disk::Disk;
-use crate::encryption::KeyId;
+use crate::encryption::{KeyId, Keyring};
 use crate::erase::Eraser;
 use crate::error::{OpenError, StoreFailed};
 use crate::limits::{HEAD_BYTES_MAX, WRITER_QUEUE_MAX};
@@ -206,7 +208,7 @@ impl Log {
         {
             let mut state = self.inner.state();
             for entry in entries {
-                debug_assert!(entry.head.len() <= HEAD_BYTES_MAX);
+                assert!(entry.head.len() <= HEAD_BYTES_MAX, "no start could read such a record");
                 let ticket = state.push(&entry);
                 let Entry { at, head, body } = entry;
                 records.push((Record { kind: Kind::Entry, at, head, body }, WriteEffect::Entry(ticket)));
@@ -486,6 +488,11 @@ impl Log {
     /// The at-rest key that encrypts new records.
     pub fn active_key(&self) -> Option<KeyId> {
         self.inner.options.keys.active_key()
+    }
+
+    /// All at-rest keys.
+    pub fn keys(&self) -> &Keyring {
+        &self.inner.options.keys
     }
 
     /// Reports free, held and live bytes.

@@ -272,7 +272,7 @@ fn add_unlisted_segments(disk: &dyn Disk, contents: &mut SuperblockContents) -> 
 }
 
 /// Finds the length of a segment file in whole blocks, by bisection.
-fn length_of(file: &dyn DiskFile) -> u64 {
+pub(super) fn length_of(file: &dyn DiskFile) -> u64 {
     let mut present = 0;
     let mut absent = SEGMENT_BYTES_MAX / BLOCK_BYTES + 1;
     while present + 1 < absent {

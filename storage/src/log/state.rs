@@ -226,8 +226,8 @@ impl LogState {
 
     pub(super) fn drop_live(&mut self, segment: SegmentId, body_bytes: u32) {
         if let Some(s) = self.segments.get_mut(&segment) {
-            debug_assert!(s.live > 0, "segment {segment} has fewer live things than were dropped");
-            s.live = s.live.saturating_sub(1);
+            assert!(s.live > 0, "segment {segment} has fewer live things than were dropped");
+            s.live -= 1;
             s.live_bytes = s.live_bytes.saturating_sub(body_bytes as u64);
             s.live_body_bytes = s.live_body_bytes.saturating_sub(body_bytes as u64);
         }

@@ -180,6 +180,8 @@ impl Sample {
             "Whether delivery makes no progress on this node.",
             status.stalled_s.is_some().into(),
         );
+        let help = "Whether this node knows of a fork of the history that no operator has acknowledged.";
+        out.one("history_forked", help, (!status.forks.is_empty()).into());
         let is_failing = |work: Work| {
             (format!("{{work=\"{}\"}}", work.name()), f64::from(u8::from(self.failing.contains(&work))))
         };

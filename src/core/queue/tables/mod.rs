@@ -14,6 +14,7 @@
 //! | `last_changes` | the last change of each of those settings |
 //! | `restore_state` | whether a restore is awaited or under way |
 //! | `models` | the bodies of the filter's learned models |
+//! | `forks` | mail that was saved from another history, and the reports of that |
 //! | `saved` | `trait SavedTable`, for tables that are backed up |
 //! | `checkpointed_map` | a map of expiring rows, to build tables from |
 //! | `row_codec` | the encoding of rows |
@@ -24,6 +25,7 @@
 pub mod audit;
 mod change_results;
 pub(super) mod checkpointed_map;
+pub mod forks;
 pub mod greylist;
 pub mod last_changes;
 pub mod mailboxes;
@@ -160,5 +162,6 @@ row_tables! {
     unsaved last_changes: last_changes::LastChanges,
     unsaved restore: restore_state::RestoreTable,
     unsaved models: models::Models,
+    unsaved forks: forks::Forks => Command::Fork { step },
     saved policies: sts_policies::SharedStsPolicies => Command::Policy { fetched },
 }

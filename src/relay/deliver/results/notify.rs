@@ -22,6 +22,7 @@ use holdfast_authentication::dkim::SIGNATURE_BYTES_MAX;
 use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_cluster::{BODY_BYTES_MAX, Bytes};
+use holdfast_core::queue::content::digest;
 use holdfast_core::queue::dsn::{self, DsnAction, DsnContext, DsnRecipient, compose};
 use holdfast_core::queue::message::{Envelope, Extensions, Recipient, RecipientState, TlsRequest};
 use holdfast_core::queue::settlement::{DeliveryStatus, Dsn};
@@ -195,8 +196,7 @@ impl Notifier {
         returns_content: bool,
         required_tls: bool,
     ) -> (Dsn, Bytes) {
-        let original = message.bodies.first().and_then(|index| self.context.cluster.body(*index).ok());
-        let mut original = original.unwrap_or_default();
+        let mut original = message.read_body(0, |index| self.context.cluster.body(index)).unwrap_or_default();
         if !returns_content {
             original = dsn::identifying_headers(&original).into();
         }
@@ -228,7 +228,7 @@ impl Notifier {
         if let Some(key) = key.filter(|_| body.len() + SIGNATURE_BYTES_MAX <= BODY_BYTES_MAX) {
             key.sign(&mut body);
         }
-        let envelope = Envelope {
+        let mut envelope = Envelope {
             sender: Default::default(),
             recipients: vec![Recipient::new(sender.clone(), true)],
             eight_bit: !body.is_ascii(),
@@ -236,6 +236,8 @@ impl Notifier {
             confidential,
             extensions: self.extensions(message, sender),
         };
+        let digests = vec![digest(&body)];
+        lock(&self.context.queue).bind_content(&mut envelope, digests);
         (Dsn { id, envelope }, body.into())
     }
 

@@ -211,7 +211,7 @@ async fn commit(shared: &Shared, entry: Entry) {
     names.sort_unstable();
     let (dsn, body) = dsn.unzip();
     let body = body.unwrap_or_default();
-    debug_assert_eq!(dsn.is_some(), !body.is_empty(), "the entry's body is the DSN");
+    assert_eq!(dsn.is_some(), !body.is_empty(), "the entry's body is the DSN");
     let command: Bytes = Command::Settle { outcomes, dsn }.encode().into();
     loop {
         let deadline = clock::after(PROPOSE_TIMEOUT);

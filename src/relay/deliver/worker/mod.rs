@@ -566,7 +566,7 @@ impl Worker<'_> {
         source: &AttemptSource,
     ) -> Option<Retry> {
         let id = message.id;
-        debug_assert!(!results.is_empty(), "claimed recipients without a result would never be released");
+        assert!(!results.is_empty(), "claimed recipients without a result would never be released");
         self.keep_rejected(message, &mut results);
         self.results.expire_excess_backscatter(message, attempts, &mut results);
         let next = FollowUp::of(&results, parts);

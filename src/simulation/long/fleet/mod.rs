@@ -11,7 +11,9 @@ use holdfast_simulation::fleet::episodes::{EPISODES, Episode, power_off};
 use holdfast_simulation::fleet::{operator, run, unformed};
 use holdfast_simulation::mail::{Told, is_long};
 use holdfast_simulation::world::World;
-use holdfast_simulation::{clients, first_seed, judge, number, profile, relay, run_seeds, seeded, sites};
+use holdfast_simulation::{
+    clients, first_seed, judge, number, profile, relay, run_seeds, seeded, single_seed, sites,
+};
 
 const TEST: &str = "fleet::p1_no_datacenter_loses_mail";
 
@@ -55,7 +57,16 @@ fn p1_the_primary_burns() {
     assert!(summary.accepted > 100 && summary.noticed > 0, "{summary}");
 }
 
-/// The same with quarantined and rejected mail in each datacenter, about which people decide meanwhile.
+/// The primary's history forks, and in another run a replica's.
+#[test]
+fn p9_a_datacenter_whose_history_forks_loses_no_mail() {
+    for place in [0, 1] {
+        let seed = single_seed() + place;
+        seeded(seed, move || run(seed, |_| vec![(Episode::Fork, place)])).unwrap();
+    }
+}
+
+/// A fire with quarantined and rejected mail in each datacenter, about which people decide meanwhile.
 #[test]
 fn p1_quarantine_outlasts_a_burnt_primary() {
     let choose = |world: &mut World| {

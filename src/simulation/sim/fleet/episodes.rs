@@ -17,6 +17,7 @@ use super::operator::{self, ALONE_AFTER};
 use crate::datacenters::Datacenters;
 use crate::mail::{Told, is_long, size_of};
 use crate::relay::{self, RESERVE_BYTES, nodes_of};
+use crate::restores::{self, Restores};
 use crate::world::World;
 use crate::{clients, sites};
 
@@ -56,6 +57,8 @@ pub enum Episode {
     NarrowLink,
     /// All disks of a cluster hang while its backlog drains, and it is taken over.
     HungDisks,
+    /// Two of its nodes return from copies, and the intact one starts last.
+    Fork,
 }
 
 impl Episode {
@@ -431,6 +434,7 @@ pub fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), Strin
                 wait(world, 0, 10_000)?;
             }
         }
+        Episode::Fork => fork(world, place)?,
         Episode::Burn | Episode::BurnWhileBehind => burn(world, place, other, episode != Episode::Burn)?,
         Episode::Blackout | Episode::Isolate => {
             if episode == Episode::Blackout {
@@ -482,4 +486,24 @@ pub fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), Strin
     } else {
         Err("a cluster stood alone although it had a keeper".into())
     }
+}
+
+/// All acknowledged mail must still arrive, because the intact node or a keeper has it.
+fn fork(world: &mut World, place: u64) -> Result<(), String> {
+    lock(&world.ledger).restores = Some(Restores::default());
+    let intact = *nodes_of(place).end();
+    let restored = nodes_of(place).filter(|id| *id != intact);
+    let copies = Vec::from_iter(restored.map(|id| (id, restores::copy(world, id))));
+    wait(world, 3000, 6000)?;
+    power_off(world, place);
+    world.go_on(SECOND)?;
+    for (id, copy) in copies {
+        world.replace_disk(id, copy);
+        world.boot(id);
+    }
+    wait(world, 6000, 12_000)?;
+    world.boot(intact);
+    world.wait_until(60 * SECOND, "the report of the fork", |world| {
+        world.running().get(&intact).is_some_and(|node| lock(&node.queue).forks().reports().next().is_some())
+    })
 }

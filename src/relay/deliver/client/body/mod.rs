@@ -46,7 +46,7 @@ pub(super) async fn send_data(
     let content = Content::of(message, recipients);
     let mut encoder = Encoder::default();
     let mut out = Vec::with_capacity(CHUNK_BYTES.min(content.size() as usize) + 256);
-    for bytes in content.parts(|index| read_piece(read, message, index)) {
+    for bytes in parts(&content, read, message) {
         for part in bytes?.chunks(CHUNK_BYTES) {
             encoder.write(part, &mut out);
             if out.len() >= CHUNK_BYTES {
@@ -82,7 +82,7 @@ pub(super) async fn send_chunks(
     let mut probe_bytes = 0;
     let mut left = 0;
     let mut rest = Vec::new();
-    for (n, bytes) in content.parts(|index| read_piece(read, message, index)).enumerate() {
+    for (n, bytes) in parts(&content, read, message).enumerate() {
         let mut bytes = bytes?;
         if n == 0 {
             let line = memchr::memchr(b'\n', &bytes).map_or(0, |at| at as u64 + 1);
@@ -146,8 +146,12 @@ pub(super) fn needs_no_chunks(read: ReadPiece<'_>, message: &Message, recipients
         && content.parts(read).last().is_some_and(|it| it.is_ok_and(|it| it.ends_with(b"\r\n")))
 }
 
-fn read_piece(read: ReadPiece<'_>, message: &Message, index: LogIndex) -> Result<Bytes, TransactionError> {
-    match read(index) {
+fn parts(
+    content: &Content<'_>,
+    read: ReadPiece<'_>,
+    message: &Message,
+) -> impl Iterator<Item = Result<Bytes, TransactionError>> {
+    content.parts(read).map(|part| match part {
         Ok(bytes) => Ok(bytes),
         // The message left the queue meanwhile. The host gets no end and discards the rest.
         Err(ReadError::Absent(_)) => Err(TransactionError::NotAttempted),
@@ -155,7 +159,7 @@ fn read_piece(read: ReadPiece<'_>, message: &Message, index: LogIndex) -> Result
             tracing::error!(id = %message.id, error = %e, "a body cannot be read");
             Err(TransactionError::broken(EnhancedStatus::SYSTEM_ERROR, &format!("local error: {e}")))
         }
-    }
+    })
 }
 
 #[cfg(test)]

@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_cluster::recovery::offline::{EntryContent, decode_entry, decode_tables};
-use holdfast_cluster::{Bytes, LogIndex, LogPosition, Member, ReadError, RowSource, StateMachine};
+use holdfast_cluster::{
+    Bytes, LogIndex, LogPosition, Member, ReadError, RowSource, SetAsideLog, StateMachine,
+};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::fleet::{ClusterNumber, Verdict};
 use holdfast_core::queue::message_store::MAIL_ROWS_END;
@@ -49,13 +51,16 @@ pub struct Extent {
 
 /// A stopped node's log, and the queue after its last entry.
 pub struct Survivor {
-    pub(super) log: Arc<OfflineLog>,
-    pub(super) queue: Queue,
+    /// Its records.
+    pub log: Arc<OfflineLog>,
+    /// The state after all of its entries.
+    pub queue: Queue,
     /// Every node that was a member at the checkpoint or later.
-    pub(super) members: BTreeMap<u64, Member>,
+    pub members: BTreeMap<u64, Member>,
     /// Bodies that the entries after the checkpoint have released.
     pub(super) released: BTreeSet<LogIndex>,
-    pub(super) last: Option<LogPosition>,
+    /// Its last entry.
+    pub last: Option<LogPosition>,
     dir: PathBuf,
     /// Keeps a node from starting during an export.
     _lock: Option<File>,
@@ -81,7 +86,10 @@ impl Survivor {
     }
 
     /// Reads a directory that the caller has locked. `key_source` names the origin of `keys`.
-    pub(super) fn read(
+    ///
+    /// # Errors
+    /// If a key is missing, or it is no data directory.
+    pub fn read(
         disk: &dyn Disk,
         keys: &Keyring,
         tail: AmbiguousTail,
@@ -180,11 +188,12 @@ impl Survivor {
     }
 
     /// True if records are lost, so that the queue may lack messages whose bodies are intact.
-    pub(super) fn is_damaged(&self) -> bool {
+    pub fn is_damaged(&self) -> bool {
         self.log.damage.count > 0
     }
 
-    pub(super) fn is_committed(&self, index: LogIndex) -> bool {
+    /// True if entry `index` is known to be committed.
+    pub fn is_committed(&self, index: LogIndex) -> bool {
         self.log.recovered.committed.is_some_and(|at| index <= at.index)
     }
 
@@ -245,6 +254,21 @@ impl Survivor {
         Some(named)
     }
 
+    /// Lists the folders with a history that gave way, whose mail the cluster may still lack.
+    ///
+    /// # Errors
+    /// If the directory cannot be listed.
+    pub fn set_aside_folders(&self) -> anyhow::Result<Vec<String>> {
+        let disk: Arc<dyn Disk> = Arc::new(OsDisk::open_to_read(&self.dir)?);
+        let mut folders = Vec::new();
+        for folder in SetAsideLog::all_in(&disk)?.iter().filter(|it| !it.is_saved).map(SetAsideLog::folder) {
+            if !folder.list()?.is_empty() {
+                folders.push(folder.name());
+            }
+        }
+        Ok(folders)
+    }
+
     /// Returns how much of the cluster's log this node has.
     pub fn extent(&self) -> Extent {
         let identity = &self.log.identity;
@@ -264,7 +288,10 @@ impl Survivor {
     }
 
     /// Fails if `target`, which need not exist, lies in the data directory. `flag` sets `target`.
-    pub(super) fn check_outside(&self, target: &Path, flag: &str) -> anyhow::Result<()> {
+    ///
+    /// # Errors
+    /// In that case.
+    pub fn check_outside(&self, target: &Path, flag: &str) -> anyhow::Result<()> {
         let dir = self.dir.canonicalize()?;
         let absolute = std::path::absolute(target)?;
         let existing = absolute.ancestors().find_map(|path| path.canonicalize().ok());

@@ -16,7 +16,7 @@ use holdfast_cluster::{LogIndex, ReadError};
 use holdfast_core::queue::fleet::{ClusterNumber, FleetCommand};
 use holdfast_core::queue::message_store::id_of_row;
 use holdfast_core::queue::settlement::Dsn;
-use holdfast_core::queue::{Command, Message, MessageId, ids_in};
+use holdfast_core::queue::{Command, Message, MessageId, ids_in, own_id};
 
 use super::survivor::Survivor;
 
@@ -207,14 +207,11 @@ impl Inventory<'_, '_> {
 
 const INCOMPLETE: &str = "part of its content is missing";
 
-/// Reads all bodies of `message`, and checks their CRCs, their total size and their owner.
+/// Reads all bodies of `message`, and checks their CRCs, their owner and their total size.
 fn verify<'m>(survivor: &Survivor, message: &'m Message) -> Finding<'m> {
     let mut size = 0;
-    for index in &message.bodies {
-        match survivor.log.body(*index) {
-            Ok(body) if size == 0 && own_id(&body).is_some_and(|id| id != message.id) => {
-                return Finding::Damaged(message, format!("entry {index} holds another message"));
-            }
+    for (number, index) in message.bodies.iter().enumerate() {
+        match message.read_body(number, |index| survivor.log.body(index)) {
             Ok(body) => size += body.len() as u64,
             Err(ReadError::Absent(_)) if !survivor.is_damaged() => return Finding::Settled(message),
             Err(ReadError::Absent(_)) => {
@@ -224,10 +221,4 @@ fn verify<'m>(survivor: &Survivor, message: &'m Message) -> Finding<'m> {
         }
     }
     if size == message.size { Finding::Whole(message) } else { Finding::Damaged(message, INCOMPLETE.into()) }
-}
-
-/// Returns the id in the trace header with which `body` begins. Local DSNs and reports have none.
-fn own_id(body: &[u8]) -> Option<MessageId> {
-    let end = memchr::memmem::find(body, b"; ").filter(|_| body.starts_with(b"Received: "))?;
-    ids_in(&body[..end]).first().copied()
 }

@@ -1,0 +1,178 @@
+//! P9 when machines return from copies: the mail of every history arrives, each at its own recipient.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use jepsen_style_tests::checkers::history::{Outcome, Sent};
+use jepsen_style_tests::checkers::judge;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::{Client, message};
+use jepsen_style_tests::tools::{files_contain, wait_for};
+use serde_json::Value;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Sends `count` messages, of which the last has several pieces.
+fn send(nodes: &Nodes, id: u64, recipient: &str, prefix: &str, count: usize) -> Vec<Sent> {
+    nodes.wait_open(id);
+    let mut client = Client::connect(id, &nodes.smtp(id)).unwrap();
+    let send = |n| {
+        let name = format!("{prefix}{n}");
+        let sent =
+            client.transact(&name, &[recipient], &message(&name, if n == count { 600_000 } else { 2_000 }));
+        assert_eq!(sent.outcome, Outcome::Ok, "{name}");
+        // A customer records only the local part.
+        Sent { recipients: vec!["r".into()], ..sent }
+    };
+    (1..=count).map(send).collect()
+}
+
+fn copy_of(nodes: &Nodes, id: u64) -> PathBuf {
+    nodes.dir().join(format!("copy-{id}"))
+}
+
+/// Stops the nodes, copies their data directories, and starts them again.
+fn copy(nodes: &mut Nodes, ids: &[u64]) {
+    for id in ids {
+        nodes.stop(*id);
+        let copied = Command::new("cp").arg("-a").arg(nodes.data(*id)).arg(copy_of(nodes, *id)).status();
+        assert!(copied.unwrap().success());
+    }
+    ids.iter().for_each(|id| nodes.start(*id));
+}
+
+fn put_back(nodes: &Nodes, ids: &[u64]) {
+    for id in ids {
+        std::fs::remove_dir_all(nodes.data(*id)).unwrap();
+        std::fs::rename(copy_of(nodes, *id), nodes.data(*id)).unwrap();
+    }
+}
+
+fn old_log_files(nodes: &Nodes, id: u64) -> Vec<String> {
+    let names = std::fs::read_dir(nodes.data(id)).unwrap().flatten();
+    names.filter_map(|it| it.file_name().into_string().ok()).filter(|it| it.starts_with("fork-")).collect()
+}
+
+/// Waits until each of the nodes has reported its fork, and has erased its old log.
+fn reports(nodes: &Nodes, ids: &[u64]) -> Vec<Value> {
+    let mut all = Vec::new();
+    wait_for("the reports of the fork", PATIENCE, || {
+        let answer = serde_json::from_slice::<Value>(&nodes.ask(&["cluster", "forks", "--json"]).stdout);
+        all = answer.ok().and_then(|it| it["forks"].as_array().cloned()).unwrap_or_default();
+        all.len() == ids.len() && ids.iter().all(|id| old_log_files(nodes, *id).is_empty())
+    });
+    all
+}
+
+#[test]
+fn p9_one_restored_node_does_not_outvote_the_intact_one() {
+    let [first, second] = [Customer::start(), Customer::start()];
+    first.set_down(true);
+    let mut nodes = Nodes::start_all(first.address());
+    nodes.route("second.example", second.address());
+    let mut history = send(&nodes, 1, "r", "shared", 3);
+    nodes.stop(3);
+    copy(&mut nodes, &[2]);
+    history.extend(send(&nodes, 1, "r", "saved", 100));
+    nodes.route("lost.example", second.address());
+    nodes.kill_all();
+
+    put_back(&nodes, &[2]);
+    [2, 3].iter().for_each(|id| nodes.start(*id));
+    let later = send(&nodes, 2, "r@second.example", "later", 200);
+    nodes.start(1);
+    let [report] = &reports(&nodes, &[1])[..] else { unreachable!() };
+    assert_eq!([&report["node"], &report["saved"], &report["twice"], &report["damaged"]], [1, 100, 0, 0]);
+    assert_eq!(report["lost_changes"], serde_json::json!(["the route lost.example was set"]));
+
+    let check = nodes.ask(&["status", "--check"]);
+    let said = String::from_utf8_lossy(&[check.stdout, check.stderr].concat()).into_owned();
+    assert!(!check.status.success() && said.contains("100 messages saved from node 1"), "{said}");
+    let leader = nodes.wait_leader();
+    assert!(nodes.metrics(leader).is_none_or(|text| text.contains("holdfast_history_forked 1")));
+    assert!(
+        nodes.insist(&["cluster", "forks", "--acknowledge", report["id"].as_str().unwrap()]).status.success()
+    );
+
+    assert!(nodes.insist(&["cluster", "transfer", "--to", "1"]).status.success());
+    first.set_down(false);
+    nodes.insist(&["queue", "retry", "--all"]);
+    nodes.wait_drained(PATIENCE);
+    judge(&history, &first.taken()).assert_good();
+    judge(&later, &second.taken()).assert_good();
+    wait_for("a green check", PATIENCE, || nodes.ask(&["status", "--check"]).status.success());
+    wait_for("the erasure", PATIENCE, || (1..=3).all(|id| !files_contain(&nodes.data(id), b"canary-")));
+}
+
+#[test]
+fn p9_a_merge_survives_a_kill_at_each_stage_and_repeats_no_settled_mail() {
+    let [waiting, delivered] = [Customer::start(), Customer::start()];
+    [&waiting, &delivered].iter().for_each(|it| it.set_down(true));
+    // So few entries are kept that the returning node needs a snapshot.
+    let mut nodes =
+        Nodes::start_with(|_, text| text.replace("[storage]\n", "[storage]\nkeep_entries = 10\n"));
+    nodes.route("test.example", waiting.address());
+    nodes.route("second.example", delivered.address());
+    let early = send(&nodes, 1, "r@second.example", "early", 5);
+    copy(&mut nodes, &[1, 2]);
+    let mut history = send(&nodes, 1, "r", "saved", 20);
+    delivered.set_down(false);
+    nodes.insist(&["queue", "retry", "--all"]);
+    wait_for("the early mail", PATIENCE, || nodes.queued() == Some(20));
+    delivered.set_down(true);
+    nodes.route("later.example", waiting.address());
+    nodes.kill_all();
+
+    put_back(&nodes, &[1, 2]);
+    [1, 2].iter().for_each(|id| nodes.start(*id));
+    history.extend(send(&nodes, 1, "r", "later", 30));
+    wait_for("the leader's purge", PATIENCE, || {
+        let status = nodes.status().unwrap_or_default();
+        status["nodes"][0]["floor_index"].as_u64().max(status["nodes"][1]["floor_index"].as_u64()) > Some(30)
+    });
+    for line in ["this node starts again", "is set aside", "has what it lost", "serving", "has the mail of"] {
+        let before = nodes.stderr(3).len();
+        nodes.start(3);
+        // A stage that the last start has finished is not logged again.
+        wait_for(line, PATIENCE, || {
+            let said = nodes.stderr(3);
+            said.contains(line) && said.len() > before || said.contains("gave way is erased")
+        });
+        nodes.kill(3);
+    }
+    nodes.start(3);
+    let [report] = &reports(&nodes, &[3])[..] else { unreachable!() };
+    assert_eq!(report["saved"], 20);
+    assert!(nodes.stderr(3).contains("the bodies of a snapshot are here"));
+
+    [&waiting, &delivered].iter().for_each(|it| it.set_down(false));
+    nodes.insist(&["queue", "retry", "--all"]);
+    nodes.wait_drained(PATIENCE);
+    assert_eq!((waiting.count(), delivered.count()), (history.len(), early.len()));
+    judge(&history, &waiting.taken()).assert_good();
+    judge(&early, &delivered.taken()).assert_good();
+}
+
+#[test]
+fn p9_two_intact_nodes_of_five_save_their_mail_once() {
+    let customer = Customer::start();
+    customer.set_down(true);
+    let mut nodes = Nodes::start_five(customer.address());
+    copy(&mut nodes, &[1, 2, 3]);
+    let mut history = send(&nodes, 4, "r", "saved", 20);
+    nodes.route("later.example", customer.address());
+    nodes.kill_all();
+
+    put_back(&nodes, &[1, 2, 3]);
+    (1..=3).for_each(|id| nodes.start(id));
+    history.extend(send(&nodes, 1, "r", "later", 20));
+    (4..=5).for_each(|id| nodes.start(id));
+    assert!(reports(&nodes, &[4, 5]).iter().all(|report| report["saved"] == 20));
+    customer.set_down(false);
+    nodes.insist(&["queue", "retry", "--all"]);
+    nodes.wait_drained(PATIENCE);
+    assert_eq!(customer.count(), history.len());
+    judge(&history, &customer.taken()).assert_good();
+}

@@ -1,0 +1,126 @@
+//! Repeats what a history that gave way has done to the mail from before the fork.
+
+use std::sync::Arc;
+
+use holdfast_cluster::{Bytes, LogIndex, blocking};
+use holdfast_core::queue::origin::Origin;
+use holdfast_core::queue::quarantine::{ITEMS_MAX, ItemId, QuarantineAct};
+use holdfast_core::queue::settlement::{DeliveryStatus, RecipientOutcome};
+use holdfast_core::queue::{Command, Message, Queue};
+use holdfast_events::mail_event::MailEvent;
+
+use super::{Merge, Shared};
+use crate::stopped_log::survivor::Survivor;
+
+/// A change that the cluster lacks, for one recipient.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    Settle,
+    Discard,
+    Recover,
+    Hold,
+}
+
+impl Step {
+    const ALL: [Step; 4] = [Step::Hold, Step::Settle, Step::Discard, Step::Recover];
+
+    fn words(self) -> &'static str {
+        match self {
+            Step::Settle | Step::Discard => "settled in a history that gave way",
+            Step::Recover => "released from the quarantine in a history that gave way",
+            Step::Hold => "put on hold in a history that gave way",
+        }
+    }
+
+    fn command(self, items: &[ItemId]) -> Command {
+        let outcome = |it: &ItemId| RecipientOutcome {
+            id: it.message,
+            recipient: it.recipient,
+            status: DeliveryStatus::Removed,
+            reply: self.words().into(),
+        };
+        let held = || items.iter().map(|it| (it.message, vec![it.recipient])).collect();
+        match self {
+            Step::Settle => Command::Settle { outcomes: items.iter().map(outcome).collect(), dsn: None },
+            Step::Discard => Command::Quarantine { items: items.to_vec(), act: QuarantineAct::Discard },
+            Step::Recover => Command::Quarantine { items: items.to_vec(), act: QuarantineAct::Recover },
+            Step::Hold => Command::Hold { recipients: held(), is_held: true },
+        }
+    }
+}
+
+/// Counts of the messages from before the fork.
+#[derive(Default)]
+pub(super) struct Results {
+    /// Those that the old history had not finished, or that the cluster now does not send again.
+    pub(super) sent_once: u64,
+    /// Those of the cluster's for which the old history had results.
+    pub(super) settled: u64,
+}
+
+/// Returns what `old` has done to the recipients that wait in the cluster's `message`.
+fn steps(old: &Queue, message: &Message, proven: LogIndex) -> Vec<(Step, ItemId)> {
+    let known = old.message(message.id).filter(|it| Origin::of(it) == Origin::of(message));
+    // The old history has had the message, and has it neither as its own nor as a copy.
+    let has_left = message.accepted.1 <= proven && !old.has_row(message.id);
+    let own = &message.envelope;
+    let step = |recipient: u16| {
+        let known = known.as_ref().map(|it| &it.envelope);
+        let is_settled =
+            known.map_or(has_left, |it| it.recipients[usize::from(recipient)].state.is_settled());
+        let step = match (own.is_quarantined(recipient), known) {
+            (true, _) if is_settled => Step::Discard,
+            (false, _) if is_settled => Step::Settle,
+            (true, Some(known)) if known.is_pending(recipient) => Step::Recover,
+            // A hold that the cluster knows may have been released since.
+            (false, Some(known)) if known.is_on_hold(recipient) && own.extensions.hold.is_none() => {
+                Step::Hold
+            }
+            _ => return None,
+        };
+        Some((step, ItemId { message: message.id, recipient }))
+    };
+    message.unsettled().filter_map(step).collect()
+}
+
+impl Merge {
+    /// Commits those steps for all of the cluster's messages.
+    pub(super) async fn apply_results(
+        &self,
+        survivor: &Arc<Survivor>,
+        shared: Shared,
+    ) -> anyhow::Result<Results> {
+        let old = survivor.clone();
+        let own = self.intake.queue().all_messages();
+        let compare = move || {
+            let mut results = Results::default();
+            let mut all = Vec::new();
+            for messages in old.queue.all_messages() {
+                results.sent_once +=
+                    messages?.iter().filter(|it| it.accepted.1 <= shared.likely).count() as u64;
+            }
+            for messages in own {
+                for message in messages? {
+                    let steps = steps(&old.queue, &message, shared.proven);
+                    let is_settled =
+                        steps.iter().any(|(step, _)| matches!(step, Step::Settle | Step::Discard));
+                    results.sent_once += u64::from(is_settled && !old.queue.contains(message.id));
+                    results.settled += u64::from(is_settled);
+                    all.extend(steps);
+                }
+            }
+            anyhow::Ok((results, all))
+        };
+        let (results, all) = blocking(compare).await??;
+        for step in Step::ALL {
+            let items = Vec::from_iter(all.iter().filter(|(own, _)| *own == step).map(|(_, item)| *item));
+            for items in items.chunks(ITEMS_MAX) {
+                self.propose(step.command(items), Bytes::new()).await?;
+                for of_one in items.chunk_by(|one, next| one.message == next.message) {
+                    self.log.write(0, &MailEvent::Other { id: of_one[0].message, text: step.words() });
+                }
+            }
+        }
+        Ok(results)
+    }
+}
