@@ -1,5 +1,6 @@
 //! P9 when machines return from copies: the mail of every history arrives, each at its own recipient.
 
+use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -7,9 +8,9 @@ use std::time::Duration;
 use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::nodes::{Nodes, binary};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, wait_for};
+use jepsen_style_tests::tools::{files_contain, wait_for, waited};
 use serde_json::Value;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -77,6 +78,9 @@ fn p9_one_restored_node_does_not_outvote_the_intact_one() {
     copy(&mut nodes, &[2]);
     history.extend(send(&nodes, 1, "r", "saved", 100));
     nodes.route("lost.example", second.address());
+    assert!(nodes.insist(&["pki", "revoke", "former"]).status.success());
+    // The commit of the last change is on disk with the next one.
+    nodes.route("test.example", first.address());
     nodes.kill_all();
 
     put_back(&nodes, &[2]);
@@ -85,7 +89,10 @@ fn p9_one_restored_node_does_not_outvote_the_intact_one() {
     nodes.start(1);
     let [report] = &reports(&nodes, &[1])[..] else { unreachable!() };
     assert_eq!([&report["node"], &report["saved"], &report["twice"], &report["damaged"]], [1, 100, 0, 0]);
-    assert_eq!(report["lost_changes"], serde_json::json!(["the route lost.example was set"]));
+    assert_eq!(
+        report["lost_changes"],
+        serde_json::json!(["the operator former was revoked", "the route lost.example was set"])
+    );
 
     let check = nodes.ask(&["status", "--check"]);
     let said = String::from_utf8_lossy(&[check.stdout, check.stderr].concat()).into_owned();
@@ -132,20 +139,21 @@ fn p9_a_merge_survives_a_kill_at_each_stage_and_repeats_no_settled_mail() {
         let status = nodes.status().unwrap_or_default();
         status["nodes"][0]["floor_index"].as_u64().max(status["nodes"][1]["floor_index"].as_u64()) > Some(30)
     });
+    let returned = nodes.stderr(3).len();
     for line in ["this node starts again", "is set aside", "has what it lost", "serving", "has the mail of"] {
         let before = nodes.stderr(3).len();
         nodes.start(3);
         // A stage that the last start has finished is not logged again.
         wait_for(line, PATIENCE, || {
             let said = nodes.stderr(3);
-            said.contains(line) && said.len() > before || said.contains("gave way is erased")
+            said[returned..].contains(line) && said.len() > before || said.contains("gave way is erased")
         });
         nodes.kill(3);
     }
     nodes.start(3);
     let [report] = &reports(&nodes, &[3])[..] else { unreachable!() };
     assert_eq!(report["saved"], 20);
-    assert!(nodes.stderr(3).contains("the bodies of a snapshot are here"));
+    assert!(nodes.stderr(3)[returned..].contains("the bodies of a snapshot are here"));
 
     [&waiting, &delivered].iter().for_each(|it| it.set_down(false));
     nodes.insist(&["queue", "retry", "--all"]);
@@ -175,4 +183,33 @@ fn p9_two_intact_nodes_of_five_save_their_mail_once() {
     nodes.wait_drained(PATIENCE);
     assert_eq!(customer.count(), history.len());
     judge(&history, &customer.taken()).assert_good();
+}
+
+#[test]
+fn p9_a_clone_beside_its_original_takes_no_part() {
+    let customer = Customer::start();
+    let mut nodes = Nodes::start_all(customer.address());
+    copy(&mut nodes, &[1]);
+    let mut history = send(&nodes, 1, "r", "before", 5);
+    let status = nodes.status().unwrap();
+    let own = ["address", "admin"].map(|key| status["nodes"][0][key].as_str().unwrap().to_owned());
+    let text = std::fs::read_to_string(nodes.config(1)).unwrap();
+    let moved = |text: String, old: &String| text.replace(old, &old.replace("127.0.0.1", "127.0.0.2"));
+    let text = own.iter().chain([&nodes.smtp(1)]).fold(text, moved);
+    let file = nodes.dir().join("clone.toml");
+    std::fs::write(&file, text.replace("data/node-1", "copy-1").replace("node-1.maillog", "clone.maillog"))
+        .unwrap();
+    let said = nodes.dir().join("clone.stderr");
+    let mut command = Command::new(binary());
+    command.args(["run", "--config"]).arg(file).stderr(File::create(&said).unwrap());
+    let mut clone = command.spawn().unwrap();
+    let says = |line| std::fs::read_to_string(&said).unwrap().contains(line);
+    let holds_back = waited(PATIENCE, || says("holds back until") || says("serving"));
+    history.extend(send(&nodes, 2, "r", "beside", 20));
+    clone.kill().unwrap();
+    clone.wait().unwrap();
+    assert!(holds_back && !says("serving"), "{}", std::fs::read_to_string(&said).unwrap());
+    nodes.wait_drained(PATIENCE);
+    judge(&history, &customer.taken()).assert_good();
+    assert!(reports(&nodes, &[]).is_empty());
 }

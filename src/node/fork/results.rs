@@ -124,3 +124,72 @@ impl Merge {
         Ok(results)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use holdfast_cluster::{LogPosition, StateMachine, Term};
+    use holdfast_core::queue::message::{Envelope, Recipient, RecipientState};
+    use holdfast_core::queue::quarantine::{Class, Judged, Judgement};
+    use holdfast_core::queue::{MessageId, feature_level, known_tags};
+    use holdfast_core::smtp::address::Mailbox;
+
+    use super::*;
+
+    const ID: MessageId = MessageId(1);
+    const ACCEPTED: LogIndex = LogIndex(2);
+
+    /// Returns a queue after `steps` on a message whose recipient 0 is pending, and 1 in quarantine.
+    fn after(steps: &[(Step, u16)]) -> Queue {
+        let recipient =
+            |state| Recipient { state, ..Recipient::new(Mailbox::parse("r@a.example").unwrap(), false) };
+        let recipients = [RecipientState::Pending, RecipientState::Quarantined].map(recipient).into();
+        let (sender, extensions) = Default::default();
+        let mut envelope = Envelope {
+            sender,
+            recipients,
+            eight_bit: false,
+            arrival_unix_s: 0,
+            confidential: false,
+            extensions,
+        };
+        let judged = |class| Judged { class, mailbox: "r".into(), recovered_after_ms: None };
+        let recipients = [Class::Unchecked, Class::Banned].map(judged).into();
+        envelope.extensions.tagged.judgement = Some(Judgement { recipients, ..Judgement::default() }.into());
+        let allow = Command::Allow { level: feature_level::FORKS, tags: known_tags::all() };
+        let accept = Command::Accept { id: ID, envelope, size: 1, pieces: Vec::new() };
+        let steps = steps
+            .iter()
+            .map(|(step, recipient)| step.command(&[ItemId { message: ID, recipient: *recipient }]));
+        let mut queue = Queue::default();
+        for (index, command) in (1..).zip([allow, accept].into_iter().chain(steps)) {
+            queue.apply(LogPosition { term: Term(1), index: LogIndex(index) }, &command.encode(), 1).unwrap();
+        }
+        queue
+    }
+
+    fn repeated(old: &[(Step, u16)], proven: LogIndex) -> Vec<(Step, u16)> {
+        let message = after(&[]).message(ID).unwrap();
+        steps(&after(old), &message, proven).into_iter().map(|(step, item)| (step, item.recipient)).collect()
+    }
+
+    #[test]
+    fn the_cluster_repeats_what_the_old_history_did_to_a_message() {
+        use Step::{Discard, Hold, Recover, Settle};
+        for old in [
+            &[][..],
+            &[(Settle, 0)],
+            &[(Discard, 1)],
+            &[(Hold, 0), (Recover, 1)],
+            &[(Settle, 0), (Discard, 1)],
+        ] {
+            assert_eq!(repeated(old, ACCEPTED), old);
+        }
+    }
+
+    #[test]
+    fn p1_a_missing_row_settles_only_mail_that_the_old_history_is_proven_to_have_had() {
+        let earlier = LogIndex(ACCEPTED.0 - 1);
+        assert_eq!(repeated(&[(Step::Settle, 0), (Step::Discard, 1)], earlier), []);
+        assert_eq!(repeated(&[(Step::Settle, 0)], earlier), [(Step::Settle, 0)], "its row is proof");
+    }
+}
