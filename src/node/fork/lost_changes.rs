@@ -8,7 +8,7 @@ use holdfast_core::queue::tables::forks::LOST_CHANGE_CHARS_MAX;
 use holdfast_core::queue::{Queue, drill_domain};
 use holdfast_tenancy::merging::Rule;
 
-use super::Shared;
+use super::shared::Shared;
 use crate::stopped_log::survivor::Survivor;
 
 /// Settings by name, each with the entry that changed it last.
@@ -86,8 +86,12 @@ fn only_what_the_old_history_did_after_the_fork_is_lost() {
     let old = versions(&[("both", 3), ("changed", 12), ("new", 13), ("equal", 14), ("removed-here", 4)]);
     let cluster = versions(&[("both", 11), ("changed", 5), ("equal", 15), ("removed", 10), ("new-here", 11)]);
     assert_eq!(
-        changes("route", [old, cluster], Shared { proven: LogIndex(8), likely: LogIndex(10) }, |name| name
-            == "equal"),
+        changes(
+            "route",
+            [old, cluster],
+            Shared { proven: LogIndex(8), likely: LogIndex(10), waiting: None },
+            |name| name == "equal"
+        ),
         ["route removed was removed", "route changed was changed", "route new was set"]
     );
 }

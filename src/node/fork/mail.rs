@@ -15,7 +15,8 @@ use holdfast_core::queue::tables::forks::ForkReport;
 use holdfast_core::queue::{Command, Message, MessageId};
 use holdfast_events::mail_event::MailEvent;
 
-use super::{Merge, Shared};
+use super::Merge;
+use super::shared::Shared;
 use crate::stopped_log::inventory::{self, Finding, Mail};
 use crate::stopped_log::survivor::Survivor;
 

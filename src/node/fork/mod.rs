@@ -12,11 +12,13 @@
 //! | file | content |
 //! | --- | --- |
 //! | `mail`, `results` | the first two steps |
+//! | `shared` | the point of the fork |
 //! | `lost_changes` | the changes of settings that only the old history has |
 
 mod lost_changes;
 mod mail;
 mod results;
+mod shared;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +27,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use holdfast_base::background::{Background, BackgroundJob, RunsOn};
 use holdfast_base::clock;
-use holdfast_cluster::{Bytes, Cluster, Fence, LogIndex, ProposeError, SetAsideLog, blocking};
+use holdfast_cluster::{Bytes, Cluster, Fence, ProposeError, SetAsideLog, blocking};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::tables::forks::{ForkReport, ForkStep, LOST_CHANGES_MAX};
 use holdfast_core::queue::{Command, Queue, feature_level};
@@ -34,6 +36,7 @@ use holdfast_events::maillog::MailLog;
 use holdfast_relay::receive::intake::Intake;
 use holdfast_storage::log::offline::AmbiguousTail;
 
+use self::shared::Shared;
 use crate::stopped_log::survivor::Survivor;
 
 /// Time for one proposal. The queue remembers an id for longer.
@@ -42,15 +45,6 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// Time after which a step counts as hung. Reading a log of some terabytes takes hours.
 const STEP_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-
-/// The last entry that both histories have.
-#[derive(Clone, Copy)]
-struct Shared {
-    /// The last one for which that is proven. It alone decides what becomes of mail.
-    proven: LogIndex,
-    /// The last one before either began a new term. It serves the report.
-    likely: LogIndex,
-}
 
 /// The parts of a node that the job needs.
 #[derive(Clone)]
@@ -165,10 +159,7 @@ impl Merge {
         // New ids need the cluster's time, and the comparisons its state.
         ensure!(self.cluster.read_barrier(PROPOSE_TIMEOUT).await, "this node is not up to date");
         let proven = self.cluster.last_shared_with(old)?.min(survivor.last.unwrap_or_default().index);
-        let own_term = self.intake.queue().forks().next_term(proven);
-        // A new term began at the fork, in one history or in both.
-        let term = own_term.into_iter().chain(survivor.queue.forks().next_term(proven)).min();
-        let shared = Shared { proven, likely: term.map_or(proven, |(first, _)| LogIndex(first.0 - 1)) };
+        let shared = Shared::after(proven, [&survivor.queue, &self.intake.queue()]);
         let mut report = ForkReport {
             node: self.cluster.id(),
             last_shared_index: proven.0,
@@ -182,7 +173,7 @@ impl Merge {
         } else {
             let results = self.apply_results(&survivor, shared).await?;
             report.settled = results.settled;
-            report.twice = term.map(|(_, waiting)| waiting.saturating_sub(results.sent_once) + doubled);
+            report.twice = shared.waiting.map(|waiting| waiting.saturating_sub(results.sent_once) + doubled);
             let members = self.cluster.members();
             report.lost_changes = lost_changes::list(&survivor, (&self.intake.queue(), &members), shared);
         }

@@ -9,7 +9,8 @@ use holdfast_core::queue::settlement::{DeliveryStatus, RecipientOutcome};
 use holdfast_core::queue::{Command, Message, Queue};
 use holdfast_events::mail_event::MailEvent;
 
-use super::{Merge, Shared};
+use super::Merge;
+use super::shared::Shared;
 use crate::stopped_log::survivor::Survivor;
 
 /// A change that the cluster lacks, for one recipient.

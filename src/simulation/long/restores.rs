@@ -10,7 +10,7 @@ const ROUNDS: u64 = 2;
 #[test]
 fn p9_mail_arrives_while_one_disk_has_it() {
     let Some(seed) = number("HOLDFAST_SEED") else {
-        let seeds = first_seed()..first_seed() + number("HOLDFAST_SEEDS").unwrap_or(6);
+        let seeds = first_seed()..first_seed() + number("HOLDFAST_SEEDS").unwrap_or(12);
         assert_eq!(run_seeds(TEST, seeds, Duration::ZERO), 0, "seeds that were not well: see above");
         return;
     };

@@ -25,11 +25,17 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub fn start(world: &mut World) {
     let clients = CLIENTS.0 + world.chance.below(CLIENTS.1 - CLIENTS.0 + 1);
     // A fleet's runs are long, and each message costs three times as much.
+    let clients = if world.nodes.len() as u64 > NODES { CLIENTS.0 / 2 } else { clients };
+    start_some(world, clients);
+}
+
+/// So many clients send from now on, in place of any earlier ones.
+pub fn start_some(world: &mut World, clients: u64) {
     let nodes = world.nodes.len() as u64;
-    let clients = if nodes > NODES { CLIENTS.0 / 2 } else { clients };
     let seeds: Vec<u64> = (0..=clients).map(|_| world.chance.next()).collect();
     let ledger = world.ledger.clone();
     let host = world.others.get_mut(&sites::client_address()).expect("a host for them");
+    host.kill(true);
     host.start(seeds[0], |_| async move {
         for seed in &seeds[1..] {
             tokio::spawn(client(Chance(*seed), nodes, ledger.clone()));

@@ -18,7 +18,7 @@ use holdfast_storage::log::offline::AmbiguousTail;
 use super::mail::{Told, number_of};
 use super::relay::nodes_of;
 use super::world::World;
-use super::{nemesis, sites};
+use super::{clients, nemesis, sites};
 
 /// What the restores of a run have left.
 #[derive(Default)]
@@ -81,6 +81,9 @@ pub fn put_back(world: &mut World, copies: Vec<(u64, SimDisk)>) {
 /// Copies, breaks and restores the nodes of the first cluster, `rounds` times.
 pub fn torment(world: &mut World, rounds: u64) -> Result<(), String> {
     lock(&world.ledger).restores = Some(Restores::default());
+    // Many cheap runs find more than a few under load.
+    clients::start_some(world, 2);
+    world.step = Duration::from_millis(2);
     let nodes = Vec::from_iter(nodes_of(0));
     for _ in 0..rounds {
         world.heal();
