@@ -8,7 +8,7 @@
 //! Both begin with the first mark, which a leader proposes once all members can read it. Whatever
 //! is forgotten counts as equal, so a difference is always proof of a fork.
 //!
-//! The point of a fork needs the opposite proof, because mail from before it is not saved. For that,
+//! The point of a fork needs the opposite proof, because mail from before it is not saved. So
 //! checkpoints keep some digests as *landmarks*, at distances that grow with their age.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -225,6 +225,12 @@ impl History {
         self.lineage.contains(witness) && self.witness(witness.at.index).is_none_or(|own| own == witness)
     }
 
+    /// True if this log is known not to have the entry `at`.
+    pub(crate) fn lacks(&self, at: LogPosition) -> bool {
+        self.lineage.last.is_some_and(|last| last.at.index < at.index)
+            || self.lineage.leadership_at(at.index).is_some_and(|it| it.first.term != at.term)
+    }
+
     /// Returns the lineage up to the last entry.
     pub(crate) fn lineage(&self) -> Lineage {
         self.lineage.last.map(|last| self.lineage_at(last.at.index)).unwrap_or_default()
@@ -386,6 +392,13 @@ mod tests {
         assert_eq!(offer(&mut follower, "Aabc", 1), Ok(()));
         assert_eq!(offer(&mut follower, "Aabx", 3), Err(LogIndex(4)), "a clone's, beside one in flight");
         assert_eq!(offer(&mut follower, "Aabcd", 3), Ok(()));
+    }
+
+    #[test]
+    fn p9_a_log_lacks_the_entries_of_other_terms_and_beyond_its_end() {
+        let lacks = |term, index| restarted("xAaBb").lacks(at(term, index));
+        assert!(!lacks(0, 1) && !lacks(1, 3) && !lacks(2, 5));
+        assert!(lacks(1, 4) && lacks(2, 6) && lacks(1, 9));
     }
 
     #[test]

@@ -81,14 +81,17 @@ mod tests {
     use holdfast_cluster::LogIndex;
 
     use super::*;
+    use crate::queue::departure::Departure;
     use crate::queue::message::{ClusterTime, MessageId};
+    use crate::queue::origin::Origin;
     use crate::queue::tables::routes::RouteEntry;
     use crate::queue::tagged::Tag;
 
     /// P1: the largest window of recent ids is read back: four minutes at 12,000 messages a second.
     #[test]
     fn p1_a_long_window_is_read_back() {
-        let recent_ids = BTreeMap::from_iter((0..3_000_000).map(|n| (MessageId(n), n % 2 == 0))).into();
+        let left = |id| (MessageId(id), Departure::settled(Origin { id, check: id as u32 % 65_521 * 7919 }));
+        let recent_ids = BTreeMap::from_iter((0..3_000_000).map(left)).into();
         let tables = SmallTables { recent_ids, ..SmallTables::default() };
         assert!(decode(&encode(&tables, &RouteEntries::new(), Counts::default())).unwrap().tables == tables);
     }

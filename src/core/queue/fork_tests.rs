@@ -46,6 +46,20 @@ fn p4_a_message_is_saved_once_and_one_with_its_id_is_saved_too() {
 }
 
 #[test]
+fn p1_another_message_with_a_known_id_is_refused_and_a_repetition_is_not() {
+    let mut world = world();
+    assert!(!world.queue.knows_id(id(1)));
+    assert_eq!(world.accept(1, 1), CommandResult::Accepted);
+    for stage in ["waiting", "delivered"] {
+        assert!(world.queue.knows_id(id(1)), "{stage}");
+        assert_eq!(world.accept(1, 2), CommandResult::Withdrawn, "{stage}");
+        assert_eq!(world.accept(1, 1), CommandResult::Accepted, "{stage}");
+        assert_eq!(world.queue.contains(id(1)), stage == "waiting");
+        world.settle(1, 0, DeliveryStatus::Delivered, None);
+    }
+}
+
+#[test]
 fn a_report_stays_until_a_month_after_its_acknowledgment() {
     const MONTH_MS: u64 = 31 * 24 * 3600 * 1000;
     let mut world = world();

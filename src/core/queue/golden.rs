@@ -8,6 +8,7 @@ use holdfast_cluster::LogIndex;
 use super::checkpoint;
 use super::command::Command;
 use super::config_change::ConfigChange;
+use super::departure::Departure;
 use super::ledger::Ledger;
 use super::message::{
     ClusterTime, Envelope, Extensions, Hold, Message, MessageId, Recipient, RecipientState, Submitter,
@@ -274,7 +275,8 @@ fn golden_rows_and_tables() {
     let pieces = Pieces { parts: BTreeMap::from([(0, (LogIndex(300), piece))]), last: ClusterTime(9) };
     let mut tables = SmallTables {
         now: ClusterTime(1 << 40),
-        recent_ids: BTreeMap::from([(message.id, true), (MessageId(9), false)]).into(),
+        recent_ids: BTreeMap::from([(message.id, Departure::WITHDRAWN), (MessageId(9), Departure::SETTLED)])
+            .into(),
         pieces: BTreeMap::from([(MessageId(11), pieces)]),
         ..SmallTables::default()
     };

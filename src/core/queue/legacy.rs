@@ -12,6 +12,7 @@ use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
 use holdfast_storage::packed::PackedMap;
 
+use super::departure::Departure;
 use super::feature_level;
 use super::ledger::Ledger;
 use super::message::{ClusterTime, MessageId};
@@ -176,7 +177,7 @@ type Level10 = (Level9, BTreeSet<String>);
 type Level11 = (Level10, Pauses);
 /// Level 12: the same without its recent ids, then those in pages, then the encoded counts of the
 /// messages or nothing.
-type Level12 = (Level11, PackedMap<MessageId, bool>, Vec<u8>);
+type Level12 = (Level11, PackedMap<MessageId, Departure>, Vec<u8>);
 
 /// Encodes the small tables with the routes, and at level 12 this node's `counts` of messages.
 pub(super) fn encode_tables(tables: &SmallTables, entries: &RouteEntries, counts: Vec<u8>) -> Vec<u8> {
@@ -207,6 +208,7 @@ pub(super) fn encode_tables(tables: &SmallTables, entries: &RouteEntries, counts
         }
     }
     let plain_ids = tables.recent_ids.iter().take_while(|_| tables.level() < feature_level::COUNTS);
+    let plain_ids = plain_ids.map(|(id, departure)| (id, departure == Departure::WITHDRAWN));
     let level2 = (&tables.now, Vec::from_iter(plain_ids), &routes, &tables.pieces);
     match tables.level() {
         feature_level::OLDEST => encode_row(feature_level::OLDEST, &level2),
@@ -266,7 +268,9 @@ pub(super) fn decode_tables(bytes: &[u8]) -> Result<(SmallTables, RouteEntries, 
         }
     };
     let ((now, recent_ids, routes, pieces), raised_to, mut pins) = level3;
-    let recent_ids = if recent_ids.is_empty() { packed_ids } else { recent_ids.into() };
+    let plain_ids =
+        BTreeMap::from_iter(recent_ids.into_iter().map(|(id, it)| (id, Departure::from_flag(it))));
+    let recent_ids = if plain_ids.is_empty() { packed_ids } else { plain_ids.into() };
     let routes = routes.into_iter().map(|(domain, EncodedRouteEntry { route, since, made_by })| {
         let pins = pins.remove(&domain).unwrap_or_default();
         let protocol = if lmtp.contains(&domain) { Protocol::Lmtp } else { Protocol::Smtp };

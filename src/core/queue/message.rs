@@ -46,7 +46,7 @@ use crate::smtp::dsn_options;
 pub struct ClusterTime(pub u64);
 
 /// A message id of 80 bits: creation time (42), node (8), start number (14) and a counter (16). Ids
-/// sort by time and are unique across nodes and restarts.
+/// sort by time and are unique across nodes and restarts. See [`super::Queue::knows_id`] for restores.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct MessageId(pub u128);
 

@@ -14,6 +14,7 @@
 //! | `content` | the bytes that leave: prefix and pieces |
 //! | `outgoing` | the mark and the limits of mail that customers send |
 //! | `owners` | the customer for whom a recipient was accepted |
+//! | `departure` | what is remembered of an id that has left |
 //! | `origin` | the former name of mail that was saved after a fork |
 //! | `pieces` | parts of large messages before acceptance |
 //! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
@@ -42,6 +43,7 @@ mod checkpoint;
 pub mod command;
 pub mod config_change;
 pub mod content;
+mod departure;
 pub mod drill_domain;
 pub mod dsn;
 pub mod feature_level;

@@ -13,11 +13,13 @@ use super::answer::CommandResult;
 use super::changes::Change;
 use super::checkpoint::{self, Decoded};
 use super::command::Command;
+use super::departure::Departure;
 use super::fleet::{Fingerprint, FleetChange, FleetTable, LeaderNotes};
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Envelope, Message, MessageId};
 use super::message_store::{COPY_ROWS_FROM, MessageStore};
 use super::observer::StatePart;
+use super::origin::Origin;
 use super::pieces::{PieceRef, Pieces};
 use super::record_change::{ListWrite, RecordsCommand, RouteWrite};
 use super::restore_step::RestoreStep;
@@ -73,13 +75,20 @@ impl Queue {
         if message.unsettled().next().is_none() {
             self.remove_finished(message, erase);
             // A proposal that is repeated late must hear `Accepted`, and must not be queued again.
-            self.tables.recent_ids.insert(message.id, false);
+            self.note_settled(message);
             return self.announce(Change::Removed(message.id));
         }
         self.fleet_notes.push(FleetChange::PartlySettled(message.id));
         if message.is_only_quarantined() {
             self.announce(Change::OnlyQuarantined(message.id));
         }
+    }
+
+    /// Remembers the id of a message that has left.
+    pub(super) fn note_settled(&mut self, message: &Message) {
+        let has_checks = self.level() >= feature_level::FORKS;
+        let departure = if has_checks { Departure::settled(Origin::of(message)) } else { Departure::SETTLED };
+        self.tables.recent_ids.insert(message.id, departure);
     }
 
     /// Removes a message and adds its bodies to `erase`.
@@ -121,11 +130,31 @@ impl Queue {
         match self.tables.recent_ids.get(&id) {
             _ if self.messages.contains(id) => Some(CommandResult::Accepted),
             _ if self.tables.pieces.contains_key(&id) => None,
-            Some(true) => Some(CommandResult::Withdrawn),
-            Some(false) => Some(CommandResult::Accepted),
+            Some(Departure::WITHDRAWN) => Some(CommandResult::Withdrawn),
+            Some(_) => Some(CommandResult::Accepted),
             None if id.created_at().0 + RECENT_IDS_MS < self.tables.now.0 => Some(CommandResult::TooOld),
             None => None,
         }
+    }
+
+    /// True if `id` is in use, or lately was. A node that was restored from a copy could issue it again.
+    pub fn knows_id(&self, id: MessageId) -> bool {
+        self.has_row(id)
+            || self.has_left(id)
+            || self.tables.pieces.contains_key(&id)
+            || self.change_result(id).is_some()
+    }
+
+    /// True if `id` belongs to another message than the one with this `envelope` and `size`.
+    fn is_id_of_another(&self, id: MessageId, envelope: &Envelope, size: u64) -> Result<bool, ReadError> {
+        if self.level() < feature_level::FORKS {
+            return Ok(false);
+        }
+        let origin = || Origin::of_accepted(id, envelope, size);
+        Ok(match self.messages.get(id)? {
+            Some(message) => Origin::of(&message) != origin(),
+            None => self.tables.recent_ids.get(&id).is_some_and(|it| it.is_of_another_than(origin())),
+        })
     }
 
     /// Queues a message once, however often it is proposed. Each body that it does not keep goes to `erase`.
@@ -156,7 +185,7 @@ impl Queue {
             erase.push(at.index);
             self.drop_pieces(id, erase);
             // The client gets a 4yz, so a repeated proposal must not succeed later.
-            self.tables.recent_ids.insert(id, true);
+            self.tables.recent_ids.insert(id, Departure::WITHDRAWN);
             return refusal;
         }
         let bodies = if pieces.is_empty() {
@@ -260,8 +289,8 @@ impl Queue {
                 self.remove_finished(&message, erase);
             }
             None => match self.tables.recent_ids.get(&id) {
-                Some(true) => return Ok(CommandResult::Withdrawn),
-                Some(false) => return Ok(CommandResult::NotWithdrawn),
+                Some(Departure::WITHDRAWN) => return Ok(CommandResult::Withdrawn),
+                Some(_) => return Ok(CommandResult::NotWithdrawn),
                 // The message may have been accepted, delivered and forgotten.
                 None if self.previous_answer(id) == Some(CommandResult::TooOld) => {
                     return Ok(CommandResult::TooOld);
@@ -269,7 +298,7 @@ impl Queue {
                 None => self.drop_pieces(id, erase),
             },
         }
-        self.tables.recent_ids.insert(id, true);
+        self.tables.recent_ids.insert(id, Departure::WITHDRAWN);
         Ok(CommandResult::Withdrawn)
     }
 
@@ -472,7 +501,7 @@ impl Queue {
             .collect();
         for id in orphaned {
             self.drop_pieces(id, erase);
-            self.tables.recent_ids.insert(id, true);
+            self.tables.recent_ids.insert(id, Departure::WITHDRAWN);
         }
         self.tables.pauses.expire(self.tables.now);
         self.hand_offs.expire(self.tables.now);
@@ -520,6 +549,12 @@ impl StateMachine for Queue {
         let journalled = decoded.as_ref().ok().and_then(|command| self.journalled(command));
         let part = decoded.as_ref().ok().and_then(StatePart::of);
         let answer = match decoded {
+            Ok(Command::Accept { id, envelope, size, .. })
+                if self.is_id_of_another(id, &envelope, size)? =>
+            {
+                erase.push(at.index);
+                CommandResult::Withdrawn
+            }
             Ok(Command::Accept { id, envelope, size, pieces }) => {
                 let arrival_unix_s = envelope.arrival_unix_s;
                 match self.accept(at, id, envelope, size, pieces, &mut erase) {

@@ -185,14 +185,18 @@ impl Intake {
         self.cluster.read_barrier(timeout).await;
     }
 
-    /// Returns a fresh message id.
+    /// Returns a fresh message id. The node must have caught up since its start.
     pub fn new_id(&self) -> MessageId {
-        let (committed, cluster) = {
-            let queue = self.queue();
-            (queue.now(), queue.fleet().map(|fleet| fleet.own))
-        };
-        let now = clock::now();
-        lock(&self.ids).next_id(committed, cluster, now)
+        let queue = self.queue();
+        let (cluster, now) = (queue.fleet().map(|fleet| fleet.own), clock::now());
+        let mut ids = lock(&self.ids);
+        loop {
+            // A restored disk repeats the number of a start. Each round passes one of finitely many ids.
+            let id = ids.next_id(queue.now(), cluster, now);
+            if !queue.knows_id(id) {
+                return id;
+            }
+        }
     }
 
     /// Returns the part of the receive memory that is in use, and the whole, in one unit.
@@ -349,6 +353,10 @@ impl Intake {
     pub(crate) async fn abandon(&self, id: MessageId) {
         // If all attempts fail, the pieces expire after `ORPHAN_MS`.
         for _ in 0..ABANDON_TRIES {
+            // A machine that has resumed from a snapshot may have issued the id of a waiting message.
+            if self.cluster.read_barrier(self.accept_timeout).await && self.queue().contains(id) {
+                return;
+            }
             let deadline = clock::after(self.accept_timeout);
             let reply = self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await;
             if matches!(reply, ProposalReply::Answer(..)) {

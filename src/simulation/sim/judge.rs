@@ -145,7 +145,8 @@ pub fn judge(world: &World) -> Result<Summary, String> {
             left.retain(|(mark, _, _)| {
                 let number = marked(*mark);
                 let is_accepted = ledger.mails.get(&number).is_none_or(|mail| mail.told == Told::Accepted);
-                is_accepted || !is_long(number)
+                // A restore can undo an acceptance, and a crash can cut a merge short.
+                is_accepted && ledger.restores.is_none() || !is_long(number)
             });
         }
         if !left.is_empty() {

@@ -176,7 +176,7 @@ impl Queue {
         }
         self.messages.remove(message);
         self.opened.remove(&message.id);
-        self.tables.recent_ids.insert(message.id, false);
+        self.note_settled(message);
         self.tables.ledger.iter_mut().for_each(|ledger| ledger.ceded += 1);
         self.announce(Change::Ceded(message.id));
     }

@@ -19,7 +19,7 @@ use super::checkpointed_map::{CheckpointedMap, CheckpointedRow};
 use super::table::{RowChanges, Table};
 use crate::queue::answer::CommandResult;
 use crate::queue::feature_level;
-use crate::queue::message::{ClusterTime, Message, MessageId};
+use crate::queue::message::{ClusterTime, Envelope, Message, MessageId};
 use crate::queue::origin::Origin;
 
 const TERMS_FROM: u128 = (223 << 120) + (1 << 116);
@@ -40,12 +40,16 @@ pub const LOST_CHANGE_CHARS_MAX: usize = 200;
 impl Origin {
     /// Returns the origin of `message`, which may have been saved before.
     pub fn of(message: &Message) -> Origin {
-        let envelope = &message.envelope;
+        Origin::of_accepted(message.id, &message.envelope, message.size)
+    }
+
+    /// Returns the origin of the message that an `Accept` with these fields makes.
+    pub(crate) fn of_accepted(id: MessageId, envelope: &Envelope, size: u64) -> Origin {
         envelope.extensions.tagged.origin.as_deref().copied().unwrap_or_else(|| {
             let addresses = Vec::from_iter(envelope.recipients.iter().map(|it| &it.address));
             let digests = &envelope.extensions.tagged.digests;
-            let facts = (message.size, envelope.arrival_unix_s, &envelope.sender, addresses, digests);
-            Origin { id: message.id.0, check: crc32fast::hash(&holdfast_storage::codec::encode(&facts)) }
+            let facts = (size, envelope.arrival_unix_s, &envelope.sender, addresses, digests);
+            Origin { id: id.0, check: crc32fast::hash(&holdfast_storage::codec::encode(&facts)) }
         })
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_storage::packed::PackedMap;
 
 use super::pauses::Pauses;
+use crate::queue::departure::Departure;
 use crate::queue::feature_level;
 use crate::queue::fleet::{FleetTable, Watermarks};
 use crate::queue::ledger::Ledger;
@@ -19,8 +20,8 @@ pub(crate) struct SmallTables {
     pub(crate) raised_to: u8,
     /// Cluster time.
     pub(crate) now: ClusterTime,
-    /// Ids that recently left the queue; true if withdrawn.
-    pub(crate) recent_ids: PackedMap<MessageId, bool>,
+    /// Ids that recently left the queue.
+    pub(crate) recent_ids: PackedMap<MessageId, Departure>,
     pub(crate) pieces: BTreeMap<MessageId, Pieces>,
     /// Set from [`feature_level::LEDGER`] on.
     pub(crate) ledger: Option<Ledger>,
