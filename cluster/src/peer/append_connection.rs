@@ -21,7 +21,7 @@ use crate::history::lineage::Witness;
 use crate::lease::{SentAppend, UnansweredAppends};
 use crate::limits::REQUEST_TIMEOUT;
 use crate::raft::codec::entry_to_stored;
-use crate::raft::types::{Entry, LogId, TypeConfig, log_id, position, raft_vote, stored_vote};
+use crate::raft::types::{Entry, TypeConfig, log_id, position, raft_vote, stored_vote};
 use crate::sync::lock;
 
 /// A leader's connection to one follower. It is unusable after any error or rejection.
@@ -64,14 +64,6 @@ impl AppendConnection {
     /// Returns the time spent waiting for the next answer.
     pub(super) fn waited(&self) -> Duration {
         clock::now().saturating_duration_since(self.waiting_since)
-    }
-
-    /// True if this leader lacks the entry `at`, although it has heard of its commit.
-    ///
-    /// openraft passes on the commit that an earlier leader has named. If the nodes that had that
-    /// entry were restored from copies, a follower would apply whatever now has its index.
-    pub(super) fn lacks(&self, at: &LogId) -> bool {
-        self.local.history().lacks(position(at))
     }
 
     /// Returns the last of `entries` of whose commit the follower must hear at once.
@@ -141,7 +133,10 @@ impl AppendConnection {
         };
         let entries: Vec<_> = request.entries.into_iter().map(entry_to_stored).collect();
         let previous = request.prev_log_id.as_ref().map(position);
+        // openraft passes on the commit that an earlier leader has named. If the nodes with that entry
+        // were restored from copies, a follower would apply whatever has its index now.
         let commit = request.leader_commit.as_ref().map(position);
+        let commit = commit.filter(|at| !self.local.history().lacks(*at));
         if let Some(commit) = commit {
             lock(&self.local.elections).committed(commit.term);
         }

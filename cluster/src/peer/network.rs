@@ -154,8 +154,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_
                 }
                 request = self.input.next(), if room => match request {
                     None => self.input_ended = true,
-                    Some(mut request) => {
-                        request.leader_commit.take_if(|at| self.connection.lacks(at));
+                    Some(request) => {
                         let previous = request.prev_log_id.as_ref().map(position);
                         let commit = request.leader_commit.as_ref().map(position);
                         let is_empty = request.entries.is_empty();

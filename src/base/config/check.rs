@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::Placement;
-use holdfast_core::queue::state_machine::ACCEPT_TIMEOUT_MAX_MS;
+use holdfast_core::queue::known_ids::ACCEPT_TIMEOUT_MAX_MS;
 use holdfast_core::queue::tables::greylist::DELAY_MAX_MS as GREYLIST_DELAY_MAX_MS;
 use holdfast_core::smtp::address::{Mailbox, is_domain};
 

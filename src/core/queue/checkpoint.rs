@@ -90,10 +90,14 @@ mod tests {
     /// P1: the largest window of recent ids is read back: four minutes at 12,000 messages a second.
     #[test]
     fn p1_a_long_window_is_read_back() {
-        let left = |id| (MessageId(id), Departure::settled(Origin { id, check: id as u32 % 65_521 * 7919 }));
-        let recent_ids = BTreeMap::from_iter((0..3_000_000).map(left)).into();
-        let tables = SmallTables { recent_ids, ..SmallTables::default() };
-        assert!(decode(&encode(&tables, &RouteEntries::new(), Counts::default())).unwrap().tables == tables);
+        let flagged = |id| Departure::from_flag(id % 2 == 0);
+        let checked = |id| Departure::settled(Origin { id, check: id as u32 % 65_521 * 7919 });
+        for (raised_to, fate) in [(0, flagged as fn(u128) -> Departure), (feature_level::FORKS, checked)] {
+            let recent_ids = BTreeMap::from_iter((0..3_000_000).map(|id| (MessageId(id), fate(id)))).into();
+            let tables = SmallTables { raised_to, recent_ids, ..SmallTables::default() };
+            let encoded = encode(&tables, &RouteEntries::new(), Counts::default());
+            assert!(decode(&encoded).unwrap().tables.recent_ids == tables.recent_ids, "level {raised_to}");
+        }
     }
 
     /// The tables stay readable at level 2 until the cluster's level is raised.

@@ -1,7 +1,4 @@
-//! Pure. What the queue remembers of a message that has recently left it.
-//!
-//! A proposal can be repeated, so a known id gets its earlier answer. A machine that has returned from
-//! the past can issue that id again, and its message must not pass for a repetition.
+//! Pure. The fate of a message that has recently left the queue.
 
 use super::origin::Origin;
 

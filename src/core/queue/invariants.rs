@@ -194,10 +194,7 @@ mod tests {
         let mut w = World::new();
         w.accept(1, 1);
         w.settle(1, 0, DeliveryStatus::Delivered, None);
-        w.apply(
-            Command::Tick { now: ClusterTime(1_000_001 + crate::queue::state_machine::RECENT_IDS_MS) },
-            0,
-        );
+        w.apply(Command::Tick { now: ClusterTime(1_000_001 + crate::queue::known_ids::RECENT_IDS_MS) }, 0);
         assert_eq!(w.apply(Command::Withdraw { id: id(1) }, 0), CommandResult::TooOld);
     }
 
@@ -282,10 +279,7 @@ mod tests {
     #[test]
     fn an_id_older_than_the_window_is_refused() {
         let mut w = World::new();
-        w.apply(
-            Command::Tick { now: ClusterTime(1_000_001 + crate::queue::state_machine::RECENT_IDS_MS) },
-            0,
-        );
+        w.apply(Command::Tick { now: ClusterTime(1_000_001 + crate::queue::known_ids::RECENT_IDS_MS) }, 0);
         assert_eq!(w.accept(1, 1), CommandResult::TooOld);
     }
 
@@ -294,7 +288,7 @@ mod tests {
         let mut w = World::new();
         let piece = PieceRef { bytes: 10, digest: 1 };
         let tick = |windows: u64| Command::Tick {
-            now: ClusterTime(1_000_001 + windows * crate::queue::state_machine::RECENT_IDS_MS),
+            now: ClusterTime(1_000_001 + windows * crate::queue::known_ids::RECENT_IDS_MS),
         };
         w.apply(tick(0), 0);
         w.apply(Command::Piece { id: id(1), seq: 0, piece }, 10);

@@ -14,7 +14,7 @@
 //! | `content` | the bytes that leave: prefix and pieces |
 //! | `outgoing` | the mark and the limits of mail that customers send |
 //! | `owners` | the customer for whom a recipient was accepted |
-//! | `departure` | what is remembered of an id that has left |
+//! | `known_ids`, `departure` | the ids that are in use, or lately were |
 //! | `origin` | the former name of mail that was saved after a fork |
 //! | `pieces` | parts of large messages before acceptance |
 //! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
@@ -57,6 +57,7 @@ mod golden;
 pub mod hand_offs;
 pub mod ids;
 mod invariants;
+pub mod known_ids;
 pub mod known_tags;
 pub mod ledger;
 mod legacy;

@@ -8,13 +8,13 @@ use super::answer::CommandResult::{self, Conflict, LevelTooLow, Malformed, NoRoo
 use super::command::Command;
 use super::feature_level::RECORDS;
 use super::fixture::{World, id, notice, read, records_entry, write};
+use super::known_ids::RECENT_IDS_MS;
 use super::message::ClusterTime;
 use super::notice::{Notice, Origin};
 use super::record_change::{
     KEY_BYTES_MAX, ListWrite, RecordChange, RecordWrite, RouteWrite, VALUE_BYTES_MAX,
 };
 use super::settlement::DeliveryStatus;
-use super::state_machine::RECENT_IDS_MS;
 use super::tables::RowTables;
 use super::tables::mailboxes::ListChange;
 use super::tables::records::{HEADROOM_BYTES, TABLE_BYTES_MAX};

@@ -15,11 +15,11 @@ use super::checkpoint::{self, Decoded};
 use super::command::Command;
 use super::departure::Departure;
 use super::fleet::{Fingerprint, FleetChange, FleetTable, LeaderNotes};
+use super::known_ids::RECENT_IDS_MS;
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Envelope, Message, MessageId};
 use super::message_store::{COPY_ROWS_FROM, MessageStore};
 use super::observer::StatePart;
-use super::origin::Origin;
 use super::pieces::{PieceRef, Pieces};
 use super::record_change::{ListWrite, RecordsCommand, RouteWrite};
 use super::restore_step::RestoreStep;
@@ -36,16 +36,6 @@ use super::tagged::Tags;
 use super::{drill_domain, feature_level, known_tags, trace_ids};
 
 use crate::queue::pieces::PIECE_BYTES_MAX;
-
-/// Cluster time for which settled and withdrawn ids are remembered. It outlasts repeated proposals,
-/// which end after twice `accept_timeout`; see [`ACCEPT_TIMEOUT_MAX_MS`].
-pub const RECENT_IDS_MS: u64 = 4 * 60 * 1000;
-
-/// Longest `accept_timeout`.
-pub const ACCEPT_TIMEOUT_MAX_MS: u64 = 60 * 1000;
-
-// Twice the timeout, and as much again for clocks of nodes that run ahead of the committed tick.
-const _: () = assert!(RECENT_IDS_MS >= 4 * ACCEPT_TIMEOUT_MAX_MS);
 
 /// Most messages that wait for their erasure to be logged.
 const ERASING_MAX: usize = 1 << 18;
@@ -84,13 +74,6 @@ impl Queue {
         }
     }
 
-    /// Remembers the id of a message that has left.
-    pub(super) fn note_settled(&mut self, message: &Message) {
-        let has_checks = self.level() >= feature_level::FORKS;
-        let departure = if has_checks { Departure::settled(Origin::of(message)) } else { Departure::SETTLED };
-        self.tables.recent_ids.insert(message.id, departure);
-    }
-
     /// Removes a message and adds its bodies to `erase`.
     fn remove_finished(&mut self, message: &Message, erase: &mut Vec<LogIndex>) {
         self.messages.remove(message);
@@ -123,38 +106,6 @@ impl Queue {
             self.piece_bytes -= pieces.bytes();
             erase.extend(pieces.bodies());
         }
-    }
-
-    /// Returns the result that an id already has. An id with pending pieces is new at any age.
-    fn previous_answer(&self, id: MessageId) -> Option<CommandResult> {
-        match self.tables.recent_ids.get(&id) {
-            _ if self.messages.contains(id) => Some(CommandResult::Accepted),
-            _ if self.tables.pieces.contains_key(&id) => None,
-            Some(Departure::WITHDRAWN) => Some(CommandResult::Withdrawn),
-            Some(_) => Some(CommandResult::Accepted),
-            None if id.created_at().0 + RECENT_IDS_MS < self.tables.now.0 => Some(CommandResult::TooOld),
-            None => None,
-        }
-    }
-
-    /// True if `id` is in use, or lately was. A node that was restored from a copy could issue it again.
-    pub fn knows_id(&self, id: MessageId) -> bool {
-        self.has_row(id)
-            || self.has_left(id)
-            || self.tables.pieces.contains_key(&id)
-            || self.change_result(id).is_some()
-    }
-
-    /// True if `id` belongs to another message than the one with this `envelope` and `size`.
-    fn is_id_of_another(&self, id: MessageId, envelope: &Envelope, size: u64) -> Result<bool, ReadError> {
-        if self.level() < feature_level::FORKS {
-            return Ok(false);
-        }
-        let origin = || Origin::of_accepted(id, envelope, size);
-        Ok(match self.messages.get(id)? {
-            Some(message) => Origin::of(&message) != origin(),
-            None => self.tables.recent_ids.get(&id).is_some_and(|it| it.is_of_another_than(origin())),
-        })
     }
 
     /// Queues a message once, however often it is proposed. Each body that it does not keep goes to `erase`.

@@ -39,8 +39,8 @@ use holdfast_core::queue::feature_level::{CELLS, FLEET};
 use holdfast_core::queue::fleet::{
     Cell, ClusterNumber, ClusterState, Contact, FleetCommand, FleetMember, FleetTable, Roster,
 };
+use holdfast_core::queue::known_ids::RECENT_IDS_MS;
 use holdfast_core::queue::message::ClusterTime;
-use holdfast_core::queue::state_machine::RECENT_IDS_MS;
 use holdfast_core::queue::tagged::Tags;
 use holdfast_tenancy::kind::Kind;
 use serde::{Deserialize, Serialize};

@@ -10,8 +10,8 @@ use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Fence};
 use holdfast_core::queue::Command;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, Contact, FleetMember, FleetTable, Roster};
+use holdfast_core::queue::known_ids::RECENT_IDS_MS;
 use holdfast_core::queue::message::ClusterTime;
-use holdfast_core::queue::state_machine::RECENT_IDS_MS;
 use holdfast_fleet::timers;
 
 use crate::relay::{self, Running, nodes_of};
