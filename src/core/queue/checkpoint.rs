@@ -90,7 +90,7 @@ mod tests {
     /// P1: the largest window of recent ids is read back: four minutes at 12,000 messages a second.
     #[test]
     fn p1_a_long_window_is_read_back() {
-        let flagged = |id| Departure::from_flag(id % 2 == 0);
+        let flagged = |id: u128| Departure::from_flag(id.is_multiple_of(2));
         let checked = |id| Departure::settled(Origin { id, check: id as u32 % 65_521 * 7919 });
         for (raised_to, fate) in [(0, flagged as fn(u128) -> Departure), (feature_level::FORKS, checked)] {
             let recent_ids = BTreeMap::from_iter((0..3_000_000).map(|id| (MessageId(id), fate(id)))).into();
