@@ -25,6 +25,7 @@ use super::tables::sending::Refusal;
 use super::tables::sts_policies::FetchedPolicy;
 use super::tagged::Tags;
 
+use crate::queue::origin::Origin;
 use crate::queue::pieces::PieceRef;
 use crate::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
 use crate::queue::tables::routes::RouteChange;
@@ -196,6 +197,13 @@ pub enum Command {
         /// The step.
         step: ForkStep,
     },
+    /// As `Withdraw`, but leaves another message with that id alone. Needs [`feature_level::FORKS`].
+    WithdrawOwn {
+        /// The message.
+        id: MessageId,
+        /// Identifies it; `None` if no `Accept` was proposed.
+        origin: Option<Origin>,
+    },
 }
 
 impl Command {
@@ -226,7 +234,7 @@ impl Command {
             Command::Fleet { change } => change.required_level(),
             Command::Loan { .. } => feature_level::LENDING,
             Command::HandOffs { .. } => feature_level::HAND_OFFS,
-            Command::Fork { .. } => feature_level::FORKS,
+            Command::Fork { .. } | Command::WithdrawOwn { .. } => feature_level::FORKS,
             Command::Settings { step } => step.required_level(),
             Command::Refusals { .. } => feature_level::SENDING,
             Command::Quarantine { act: QuarantineAct::Return, .. } => feature_level::REJECTIONS,
@@ -275,6 +283,14 @@ impl Command {
                 Some(envelope)
             }
             Command::Records { change } => change.notice.as_ref().map(|(envelope, _)| envelope),
+            _ => None,
+        }
+    }
+
+    /// Returns the id that this command withdraws.
+    pub fn withdrawn_id(&self) -> Option<MessageId> {
+        match self {
+            Command::Withdraw { id } | Command::WithdrawOwn { id, .. } => Some(*id),
             _ => None,
         }
     }

@@ -6,7 +6,7 @@ use super::answer::CommandResult;
 use super::command::Command;
 use super::fixture::{World, envelope, id};
 use super::golden::assert_golden;
-use super::message::{ClusterTime, Message};
+use super::message::{ClusterTime, Message, MessageId};
 use super::origin::Origin;
 use super::settlement::DeliveryStatus;
 use super::tables::forks::{ForkReport, ForkStep};
@@ -60,6 +60,18 @@ fn p1_another_message_with_a_known_id_is_refused_and_a_repetition_is_not() {
 }
 
 #[test]
+fn p1_a_withdrawal_leaves_another_message_with_its_id_alone() {
+    let accept = |n| Command::Accept { id: id(1), envelope: envelope(n), size: 9, pieces: Vec::new() };
+    let mut world = world();
+    world.apply(accept(1), 9);
+    for (proposed, stays) in [(None, true), (Some(accept(2)), true), (Some(accept(1)), false)] {
+        let withdrawal = world.queue.withdrawal(id(1), proposed.as_ref());
+        assert_eq!(world.apply(withdrawal, 0), CommandResult::Withdrawn);
+        assert_eq!(world.queue.contains(id(1)), stays);
+    }
+}
+
+#[test]
 fn a_report_stays_until_a_month_after_its_acknowledgment() {
     const MONTH_MS: u64 = 31 * 24 * 3600 * 1000;
     let mut world = world();
@@ -93,6 +105,8 @@ fn each_term_notes_the_mail_that_it_found() {
 #[test]
 fn golden_forks() {
     let mut world = world();
+    let withdrawal = Command::WithdrawOwn { id: MessageId(5), origin: Some(Origin { id: 5, check: 7 }) };
+    assert_golden("withdraw-own", &withdrawal.encode());
     let commands = [offer(2, 0xa), Command::Fork { step: ForkStep::Report(5, report()) }];
     assert_golden("fork-commands", &commands.each_ref().map(Command::encode).concat());
     for (command, body_bytes) in commands.into_iter().zip([9, 0]) {

@@ -5,9 +5,10 @@
 use holdfast_cluster::ReadError;
 
 use super::answer::CommandResult;
+use super::command::Command;
 use super::departure::Departure;
 use super::feature_level;
-use super::message::{Envelope, Message, MessageId};
+use super::message::{Message, MessageId};
 use super::origin::Origin;
 use super::state::Queue;
 
@@ -49,20 +50,29 @@ impl Queue {
             || self.change_result(id).is_some()
     }
 
-    /// True if `id` belongs to another message than the one with this `envelope` and `size`.
+    /// True if `id` belongs to a message, and that is not the one of `origin`.
     pub(super) fn is_id_of_another(
         &self,
         id: MessageId,
-        envelope: &Envelope,
-        size: u64,
+        origin: impl FnOnce() -> Option<Origin>,
     ) -> Result<bool, ReadError> {
         if self.level() < feature_level::FORKS {
             return Ok(false);
         }
-        let origin = || Origin::of_accepted(id, envelope, size);
-        Ok(match self.messages.get(id)? {
-            Some(message) => Origin::of(&message) != origin(),
-            None => self.tables.recent_ids.get(&id).is_some_and(|it| it.is_of_another_than(origin())),
+        Ok(match (self.messages.get(id)?, self.tables.recent_ids.get(&id)) {
+            (Some(message), _) => Some(Origin::of(&message)) != origin(),
+            (None, Some(departure)) => origin().is_none_or(|it| departure.is_of_another_than(it)),
+            (None, None) => false,
         })
+    }
+
+    /// Returns the command that withdraws `id`, and with it the `accept` that was proposed, if any.
+    pub fn withdrawal(&self, id: MessageId, accept: Option<&Command>) -> Command {
+        let origin = match accept {
+            _ if self.level() < feature_level::FORKS => return Command::Withdraw { id },
+            Some(Command::Accept { envelope, size, .. }) => Some(Origin::of_accepted(id, envelope, *size)),
+            _ => None,
+        };
+        Command::WithdrawOwn { id, origin }
     }
 }

@@ -21,6 +21,7 @@ impl StatePart {
             Command::Accept { .. }
             | Command::Piece { .. }
             | Command::Withdraw { .. }
+            | Command::WithdrawOwn { .. }
             | Command::Settle { .. }
             | Command::Tick { .. }
             | Command::Greylist { .. }

@@ -20,6 +20,7 @@ use super::ledger::Ledger;
 use super::message::{ClusterTime, Envelope, Message, MessageId};
 use super::message_store::{COPY_ROWS_FROM, MessageStore};
 use super::observer::StatePart;
+use super::origin::Origin;
 use super::pieces::{PieceRef, Pieces};
 use super::record_change::{ListWrite, RecordsCommand, RouteWrite};
 use super::restore_step::RestoreStep;
@@ -501,7 +502,7 @@ impl StateMachine for Queue {
         let part = decoded.as_ref().ok().and_then(StatePart::of);
         let answer = match decoded {
             Ok(Command::Accept { id, envelope, size, .. })
-                if self.is_id_of_another(id, &envelope, size)? =>
+                if self.is_id_of_another(id, || Some(Origin::of_accepted(id, &envelope, size)))? =>
             {
                 erase.push(at.index);
                 CommandResult::Withdrawn
@@ -514,7 +515,13 @@ impl StateMachine for Queue {
                 }
             }
             Ok(Command::Piece { id, seq, piece }) => self.piece(at, id, seq, piece, &mut erase),
-            Ok(Command::Withdraw { id }) => self.withdraw(at, id, &mut erase)?,
+            Ok(Command::WithdrawOwn { id, origin }) if self.is_id_of_another(id, || origin)? => {
+                self.cancel_admitted(command);
+                CommandResult::Withdrawn
+            }
+            Ok(Command::Withdraw { id } | Command::WithdrawOwn { id, .. }) => {
+                self.withdraw(at, id, &mut erase)?
+            }
             Ok(Command::Settle { outcomes, dsn: notice }) => {
                 self.settle(at, outcomes, notice, body_bytes, &mut erase)?
             }
@@ -600,7 +607,7 @@ impl StateMachine for Queue {
             return refuse(CommandResult::LevelTooLow);
         }
         let has_room = match decoded {
-            Ok(Command::Withdraw { id }) => {
+            Ok(Command::Withdraw { id } | Command::WithdrawOwn { id, .. }) => {
                 // A worker has opened it, and the destination may have it before this commits.
                 if self.opened.contains(&id) {
                     return refuse(CommandResult::NotWithdrawn);
@@ -624,7 +631,7 @@ impl StateMachine for Queue {
     }
 
     fn cancel_admitted(&mut self, command: &[u8]) {
-        if let Ok(Command::Withdraw { id }) = Command::decode(command) {
+        if let Some(id) = Command::decode(command).ok().and_then(|it| it.withdrawn_id()) {
             self.withdrawing.remove(&id);
         }
     }

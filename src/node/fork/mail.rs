@@ -113,8 +113,8 @@ impl Merge {
         let piece = |seq, piece| Command::Piece { id, seq, piece };
         let sent = self.send_pieces(survivor, message, piece).await;
         if sent.is_err() {
-            // If that fails too, the pieces expire. After the `Accept`, it could withdraw the message.
-            drop(self.propose(Command::Withdraw { id }, Bytes::new()).await);
+            // If that fails too, the pieces expire.
+            drop(self.propose(Command::WithdrawOwn { id, origin: None }, Bytes::new()).await);
         }
         let (body, pieces) = sent?;
         let digests =

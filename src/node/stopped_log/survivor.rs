@@ -164,7 +164,7 @@ impl Survivor {
 
     fn apply(&mut self, at: LogPosition, command: &[u8], body_bytes: u32) -> anyhow::Result<()> {
         let decoded = Command::decode(command);
-        if matches!(decoded, Ok(Command::Withdraw { .. })) && !self.is_committed(at.index) {
+        if decoded.as_ref().is_ok_and(|it| it.withdrawn_id().is_some()) && !self.is_committed(at.index) {
             return Ok(());
         }
         let applied = self.queue.apply(at, command, body_bytes)?;

@@ -351,14 +351,11 @@ impl Intake {
 
     /// Withdraws a message's pieces. The message is never accepted: only its session knows the id.
     pub(crate) async fn abandon(&self, id: MessageId) {
+        let withdrawal = self.queue().withdrawal(id, None);
         // If all attempts fail, the pieces expire after `ORPHAN_MS`.
         for _ in 0..ABANDON_TRIES {
-            // A machine that has resumed from a snapshot may have issued the id of a waiting message.
-            if self.cluster.read_barrier(self.accept_timeout).await && self.queue().contains(id) {
-                return;
-            }
             let deadline = clock::after(self.accept_timeout);
-            let reply = self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await;
+            let reply = self.propose(&withdrawal, Bytes::new(), false, deadline).await;
             if matches!(reply, ProposalReply::Answer(..)) {
                 return;
             }
@@ -460,7 +457,8 @@ impl Intake {
     async fn resolve_unknown(&self, id: MessageId, accept: &Command, body: Bytes) -> ProposalReply {
         // Either order in the log gives certainty: a withdrawal that comes first blocks the id.
         let deadline = clock::after(self.accept_timeout);
-        match self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await {
+        let withdrawal = self.queue().withdrawal(id, Some(accept));
+        match self.propose(&withdrawal, Bytes::new(), false, deadline).await {
             withdrawn @ ProposalReply::Answer(Some(CommandResult::Withdrawn), _) => return withdrawn,
             ProposalReply::Answer(Some(CommandResult::NotWithdrawn), _) => {}
             _ => return ProposalReply::Unknown,
