@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use holdfast_base::config::Span;
+use holdfast_control::admin::answers::route_text::hourly_rate;
 use holdfast_control::operations::routes::route_name;
 use holdfast_control::operations::settings_patch::{Limit, LimitsUpdate, RouteLifetime, SettingsPatch};
 use holdfast_core::queue::DomainSettings;
@@ -21,7 +22,6 @@ use toml::de::{DeTable, DeValue, Deserializer, ValueDeserializer};
 use toml::{Spanned, Value};
 
 use super::parse::{rate_limit, route_host};
-use super::route_options::hourly_rate;
 
 const HEAD: &str = "# The configuration of a Holdfast cluster. `holdfast apply` makes the cluster match this file,\n\
                     # and removes what it lacks.\n";

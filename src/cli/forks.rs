@@ -18,10 +18,13 @@ pub(super) struct ForksOptions {
 }
 
 pub(super) fn run(ForksOptions { acknowledge, access }: ForksOptions) -> anyhow::Result<()> {
-    let answer = access.call(ListForks { acknowledge })?;
-    access.show(&answer, |ForkList { forks }| match &forks[..] {
-        [] => println!("No node has reported a fork of the history."),
-        forks => println!("{}", Vec::from_iter(forks.iter().map(text)).join("\n\n")),
+    let answer = access.call(ListForks { acknowledge: acknowledge.clone() })?;
+    access.show(&answer, |ForkList { forks }| match (&acknowledge, &forks[..]) {
+        (Some(id), _) => println!("The report of fork {id} is acknowledged."),
+        (None, []) => {
+            println!("No node has merged a fork. `holdfast status` names one that is not merged yet.")
+        }
+        (None, forks) => println!("{}", Vec::from_iter(forks.iter().map(text)).join("\n\n")),
     });
     Ok(())
 }
@@ -43,6 +46,13 @@ fn text(ListedFork { id, report }: &ListedFork) -> String {
             report.twice.map_or("an unknown number of messages".into(), messages)
         ),
     ];
+    if report.held > 0 {
+        let held = messages(report.held);
+        lines.push(format!(
+            "  Put on hold:      {held}, because a change of the route was lost. Make it again,"
+        ));
+        lines.push("                    and run `holdfast queue release --to-domain DOMAIN`.".into());
+    }
     if *damaged > 0 {
         lines.push(format!(
             "  Damaged:          {damaged} messages or places, so mail and changes may be missing here."

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use holdfast_base::clock;
+use holdfast_control::admin::answers::route_text::line;
 use holdfast_control::admin::answers::routes::{ListedRoute, RouteChanged, RouteRemoved};
 use holdfast_control::admin::api::RequestError;
 use holdfast_control::admin::calls::Item;
@@ -22,7 +23,7 @@ use serde_json::{Value, json};
 
 use super::access::Access;
 use super::parse::{count_limit, rate_limit, route_host, span_ms};
-use super::route_options::{WithNamed, line};
+use super::route_options::WithNamed;
 use super::route_state::{check, set_pause};
 
 /// Time after which `route set` starts no further attempt.

@@ -197,8 +197,8 @@ pub(crate) async fn detect_lost_writes(
         )
     } else {
         tracing::error!(
-            acknowledged = ?acknowledged(&answers),
-            found = ?log.last(),
+            acknowledged = %acknowledged(&answers).unwrap_or_default(),
+            found = %log.last().unwrap_or_default(),
             "the log is shorter than what this node acknowledged: an old copy, or damage; hearing all other nodes"
         )
     }

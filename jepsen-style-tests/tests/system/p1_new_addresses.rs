@@ -34,6 +34,10 @@ fn p1_nodes_find_each_other_at_the_addresses_in_their_files() {
     nodes.wait_drained(Duration::from_secs(60));
     judge(&[sent], &customer.taken()).assert_good();
 
+    let doctor = nodes.ask(&["doctor"]);
+    let said = String::from_utf8_lossy(&doctor.stdout);
+    assert!(said.contains("peers") && !said.contains("is in use") && !said.contains("refused"), "{said}");
+
     // The advice in the nodes' warning.
     for id in 1..=3 {
         let (_, address) = moved(id, "address");

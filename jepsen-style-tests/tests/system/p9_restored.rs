@@ -90,9 +90,11 @@ fn p9_one_restored_node_does_not_outvote_the_intact_one() {
     let [report] = &reports(&nodes, &[1])[..] else { unreachable!() };
     assert_eq!([&report["node"], &report["saved"], &report["damaged"]], [1, 100, 0]);
     assert!(report["twice"].as_u64().is_some_and(|twice| twice < 3), "{report}");
-    assert_eq!(
-        report["lost_changes"],
-        serde_json::json!(["the operator former was revoked", "the route lost.example was set"])
+    let route = format!("the route lost.example was set: to {}  tls ", second.address());
+    let [revoked, set] = &report["lost_changes"].as_array().unwrap()[..] else { panic!("{report}") };
+    assert!(
+        revoked == "the operator former was revoked" && set.as_str().unwrap().starts_with(&route),
+        "{report}"
     );
 
     let check = nodes.ask(&["status", "--check"]);
@@ -162,6 +164,57 @@ fn p9_a_merge_survives_a_kill_at_each_stage_and_repeats_no_settled_mail() {
     assert_eq!((waiting.count(), delivered.count()), (history.len(), early.len()));
     judge(&history, &waiting.taken()).assert_good();
     judge(&early, &delivered.taken()).assert_good();
+}
+
+#[test]
+fn p9_saved_mail_waits_for_its_lost_route_and_the_report_outlives_a_second_fork() {
+    let [former, present] = [Customer::start(), Customer::start()];
+    let mut nodes = Nodes::start_all(former.address());
+    nodes.route("paused.example", former.address());
+    nodes.route("same.example", present.address());
+    present.set_down(true);
+    let released = send(&nodes, 1, "r@same.example", "released", 1);
+    nodes.insist(&["queue", "hold", "--all", "--yes"]);
+    copy(&mut nodes, &[1, 2]);
+    nodes.route("test.example", present.address());
+    for change in [
+        &["route", "pause", "paused.example", "--because", "a test"][..],
+        &["queue", "release", "--all", "--yes"],
+        &["cluster", "update", "2", "--power", "Z"],
+    ] {
+        assert!(nodes.insist(change).status.success(), "{change:?}");
+    }
+    let mut history = send(&nodes, 1, "r", "moved", 2);
+    history.extend(send(&nodes, 1, "r@paused.example", "paused", 2));
+    let unchanged = send(&nodes, 1, "r@same.example", "same", 2);
+    // The second fork is of a history that has the first one's report.
+    for round in 1..=2 {
+        nodes.route("later.example", present.address());
+        nodes.route("last.example", present.address());
+        nodes.kill_all();
+        put_back(&nodes, &[1, 2]);
+        [1, 2].iter().for_each(|id| nodes.start(*id));
+        nodes.route("own.example", present.address());
+        copy(&mut nodes, &[1, 2]);
+        nodes.wait_open(1);
+        nodes.start(3);
+        reports(&nodes, &vec![3; round]);
+    }
+    let first = &reports(&nodes, &[3, 3])[0];
+    assert_eq!([&first["saved"], &first["held"]], [6, 4]);
+    for lost in ["node 2 had power Z", "paused.example was paused", "the hold of 1 message had ended"] {
+        assert!(first["lost_changes"].to_string().contains(lost), "{lost}: {first}");
+    }
+
+    present.set_down(false);
+    nodes.insist(&["queue", "retry", "--all"]);
+    wait_for("the mail of the unchanged route", PATIENCE, || nodes.queued() == Some(5));
+    judge(&unchanged, &present.taken()).assert_good();
+    ["test.example", "paused.example"].iter().for_each(|domain| nodes.route(domain, present.address()));
+    nodes.insist(&["queue", "release", "--all", "--yes"]);
+    nodes.wait_drained(PATIENCE);
+    assert_eq!(former.count(), 0);
+    judge(&[released, history, unchanged].concat(), &present.taken()).assert_good();
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::{LogIndex, Member};
+use holdfast_control::admin::answers::route_text::describe;
 use holdfast_core::queue::tables::forks::LOST_CHANGE_CHARS_MAX;
 use holdfast_core::queue::{Queue, drill_domain};
 use holdfast_tenancy::merging::Rule;
@@ -31,24 +32,65 @@ pub(super) fn list(
         old == own
     };
     let [access, holds, settings] = [Rule::Access, Rule::Hold, Rule::Setting].map(|rule| {
-        changes("the record", [&old.queue, cluster].map(|it| records(it, rule)), shared, is_same_record)
+        let changes = changes([&old.queue, cluster].map(|it| records(it, rule)), shared, is_same_record);
+        Vec::from_iter(changes.iter().map(|(key, verb)| format!("the record {key} was {verb}")))
     });
     all.extend(access.into_iter().chain(holds));
-    let added = old.members.keys().filter(|id| !members.contains_key(id));
-    all.extend(added.map(|id| format!("node {id} was a member")));
-    let removed = members.keys().filter(|id| !old.members.contains_key(id));
-    all.extend(removed.map(|id| format!("node {id} was no member")));
-    let is_same_route = |name: &str| {
-        let [old, own] = [&old.queue, cluster].map(|it| it.routes().get(name).map(|it| &it.route));
-        old == own
-    };
-    all.extend(changes("the route", [&old.queue, cluster].map(routes), shared, is_same_route));
+    all.extend(member_changes(old, members));
+    all.extend(route_changes(&old.queue, cluster, shared));
     let pauses = old.queue.pauses().running().iter();
     let pauses = pauses.filter(|(name, _)| !cluster.pauses().running().contains_key(*name));
     all.extend(pauses.map(|(name, pause)| format!("{name} was {pause}")));
-    all.extend(changes("the list of mailboxes of", [&old.queue, cluster].map(lists), shared, |_| false));
+    let mailboxes = changes([&old.queue, cluster].map(lists), shared, |_| false);
+    all.extend(
+        mailboxes.iter().map(|(domain, verb)| format!("the list of mailboxes of {domain} was {verb}")),
+    );
     all.extend(settings);
     all.iter().map(|line| line.chars().take(LOST_CHANGE_CHARS_MAX).collect()).collect()
+}
+
+fn member_changes(old: &Survivor, members: &BTreeMap<u64, Member>) -> Vec<String> {
+    let removed = members.keys().filter(|id| !old.last_members.contains(id));
+    let removed = removed.map(|id| format!("node {id} was no member"));
+    let changed = old.last_members.iter().filter_map(|id| {
+        let placement = &old.members.get(id)?.placement;
+        let labels = format!("power {} and network {}", placement.power, placement.network);
+        match members.get(id) {
+            None => Some(format!("node {id} was a member, with {labels}")),
+            Some(own) => (own.placement != *placement).then(|| format!("node {id} had {labels}")),
+        }
+    });
+    removed.chain(changed).collect()
+}
+
+fn route_changes(old: &Queue, cluster: &Queue, shared: Shared) -> Vec<String> {
+    let is_same = |name: &str| {
+        let [old, own] = [old, cluster].map(|it| it.routes().get(name).map(|it| &it.route));
+        old == own
+    };
+    let word = |(name, verb): (&str, &str)| match old.routes().get(name).map(|it| &it.route) {
+        Some(Some(route)) => format!("the route {name} was {verb}: {}", describe(&route.into())),
+        Some(None) => format!("the route {name} was removed, and its mail held"),
+        None => format!("the route {name} was {verb}"),
+    };
+    changes([old, cluster].map(routes), shared, is_same).into_iter().map(word).collect()
+}
+
+/// True if the `cluster` would send mail for `domain` by a route that `old` has since changed or paused.
+///
+/// Such mail could leave without TLS, or bounce at a former server.
+pub(super) fn has_lost_route(old: &Queue, cluster: &Queue, domain: &str, shared: Shared) -> bool {
+    let differs = |domain: &str| match [old, cluster].map(|it| it.route(domain)) {
+        // Without a route, mail waits anyway.
+        [_, None] => false,
+        [None, Some((_, own))] => own.made_by <= shared.likely,
+        [Some((_, old)), Some((_, own))] => {
+            let is_own_newer = own.made_by > shared.likely && old.made_by <= shared.proven;
+            own.route.is_some() && own.route != old.route && !is_own_newer
+        }
+    };
+    let has_lost_pause = old.pause_covering(domain).is_some() && cluster.pause_covering(domain).is_none();
+    has_lost_pause || differs(domain) || old.alias_of(domain).is_some_and(differs)
 }
 
 fn records(queue: &Queue, rule: Rule) -> Versions<'_> {
@@ -65,18 +107,17 @@ fn lists(queue: &Queue) -> Versions<'_> {
     queue.mailbox_lists().iter().map(|(name, list)| (&**name, list.changed_by)).collect()
 }
 
-/// Words the removals, and then the other changes, that the old history made after the fork.
-fn changes(
-    what: &str,
-    [old, cluster]: [Versions<'_>; 2],
+/// Lists the removals, and then the other changes, that the old history made after the fork.
+fn changes<'a>(
+    [old, cluster]: [Versions<'a>; 2],
     shared: Shared,
     is_same: impl Fn(&str) -> bool,
-) -> Vec<String> {
+) -> Vec<(&'a str, &'static str)> {
     let removed = cluster.iter().filter(|(name, at)| **at <= shared.likely && !old.contains_key(*name));
     let changed = old.iter().filter(|(name, at)| **at > shared.proven && !is_same(name));
     let verb = |name: &str| if cluster.contains_key(name) { "changed" } else { "set" };
-    let removed = removed.map(|(name, _)| format!("{what} {name} was removed"));
-    removed.chain(changed.map(|(name, _)| format!("{what} {name} was {}", verb(name)))).collect()
+    let removed = removed.map(|(name, _)| (*name, "removed"));
+    removed.chain(changed.map(|(name, _)| (*name, verb(name)))).collect()
 }
 
 #[test]
@@ -87,11 +128,10 @@ fn only_what_the_old_history_did_after_the_fork_is_lost() {
     let cluster = versions(&[("both", 11), ("changed", 5), ("equal", 15), ("removed", 10), ("new-here", 11)]);
     assert_eq!(
         changes(
-            "route",
             [old, cluster],
             Shared { proven: LogIndex(8), likely: LogIndex(10), waiting: None },
             |name| name == "equal"
         ),
-        ["route removed was removed", "route changed was changed", "route new was set"]
+        [("removed", "removed"), ("changed", "changed"), ("new", "set")]
     );
 }

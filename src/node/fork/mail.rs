@@ -16,6 +16,7 @@ use holdfast_core::queue::{Command, Message, MessageId};
 use holdfast_events::mail_event::MailEvent;
 
 use super::Merge;
+use super::lost_changes::has_lost_route;
 use super::shared::Shared;
 use crate::stopped_log::inventory::{self, Finding, Mail};
 use crate::stopped_log::survivor::Survivor;
@@ -78,26 +79,45 @@ impl Merge {
         let old = survivor.clone();
         let Found { own, copies, damaged } = blocking(move || find(&old, shared.proven)).await??;
         report.damaged = damaged;
-        let arrivals =
-            own.iter().filter(|it| it.accepted.1 > shared.likely).map(|it| it.envelope.arrival_unix_s);
+        // Mail that an earlier merge has saved has the time of its first arrival.
+        let is_new =
+            |it: &&Message| it.accepted.1 > shared.likely && it.envelope.extensions.tagged.origin.is_none();
+        let arrivals = own.iter().filter(is_new).map(|it| it.envelope.arrival_unix_s);
         report.parted_by_unix_s = arrivals.fold(report.parted_by_unix_s, u64::min);
         let all = own.into_iter().map(|it| (it, false)).chain(copies.into_iter().map(|it| (it, true)));
-        let offer = |(message, is_copy): (Message, bool)| async move {
+        let offer = |(mut message, is_copy): (Message, bool)| async move {
             // A copy that the cluster cannot keep is delivered from here, because its home may be gone.
             let is_kept = is_copy && self.keep_copy(survivor, &message).await?;
+            let is_held = !is_kept && self.hold_lost_routes(survivor, shared, &mut message.envelope);
             let is_saved = !is_kept && self.save(survivor, &message).await?;
             let is_known = message.custody().is_some() || message.accepted.1 <= shared.likely;
-            anyhow::Ok((is_saved, is_saved && is_known))
+            anyhow::Ok((is_saved, is_saved && is_held, is_saved && is_known))
         };
         let (small, large): (Vec<_>, Vec<_>) = all.partition(|(message, _)| message.bodies.len() == 1);
         let small = stream::iter(small).map(offer).buffer_unordered(MESSAGES_IN_FLIGHT_MAX);
         let mut offers = small.chain(stream::iter(large).then(offer)).boxed();
         let mut doubled = 0;
-        while let Some((is_saved, is_doubled)) = offers.try_next().await? {
+        while let Some((is_saved, is_held, is_doubled)) = offers.try_next().await? {
+            report.held += u64::from(is_held);
             report.saved += u64::from(is_saved);
             doubled += u64::from(is_doubled);
         }
         Ok(doubled)
+    }
+
+    /// Holds the recipients whose route has lost a change. Returns true if there are any.
+    fn hold_lost_routes(&self, survivor: &Survivor, shared: Shared, envelope: &mut Envelope) -> bool {
+        let queue = self.intake.queue();
+        let is_at_risk = |number: &u16| {
+            let domain = envelope.recipients[usize::from(*number)].address.domain();
+            let is_due = envelope.is_pending(*number) && !envelope.is_on_hold(*number);
+            is_due && has_lost_route(&survivor.queue, &queue, domain, shared)
+        };
+        let held = Vec::from_iter((0..envelope.recipients.len() as u16).filter(is_at_risk));
+        for number in &held {
+            envelope.extensions.hold.get_or_insert_default().recipients.insert(*number);
+        }
+        !held.is_empty()
     }
 
     /// Has the cluster accept `message` under a new id. Returns false if it has it under its first.

@@ -3,6 +3,7 @@
 //! `holdfast_cluster` notices the fork, and sets the log aside. This job then
 //!
 //! 1. gives the cluster each waiting message from after the fork, under the placement rule,
+//!    and on hold if a change of its route was lost,
 //! 2. repeats the old history's results, holds and releases for the mail from before it,
 //! 3. commits the report, and
 //! 4. erases the old log. One with damage stays for an export, until the report is acknowledged.
@@ -70,7 +71,8 @@ impl ForkStatus {
     pub(super) fn problems(&self, cluster: &Cluster, queue: &Queue) -> Vec<String> {
         let refused = cluster.refused_leader().map(|leader| {
             format!(
-                "its history differs from that of node {leader}, which it does not follow; it keeps its files"
+                "its history differs from that of node {leader}, which it does not follow; it keeps its files. \
+                 If a clone of a node is running, stop that"
             )
         });
         let old_log = self.has_old_log().then(|| "it keeps the log of a history that gave way".to_string());
@@ -176,6 +178,11 @@ impl Merge {
             report.twice = shared.waiting.map(|waiting| waiting.saturating_sub(results.sent_once) + doubled);
             let members = self.cluster.members();
             report.lost_changes = lost_changes::list(&survivor, (&self.intake.queue(), &members), shared);
+            if results.released > 0 {
+                report
+                    .lost_changes
+                    .push(format!("the hold of {} had ended", counted(results.released, "message")));
+            }
         }
         for change in &report.lost_changes {
             tracing::warn!("lost with the history that gave way: {change}");
@@ -183,9 +190,15 @@ impl Merge {
         report.more_lost_changes = report.lost_changes.len().saturating_sub(LOST_CHANGES_MAX) as u64;
         report.lost_changes.truncate(LOST_CHANGES_MAX);
         report.reported_unix_s = clock::unix_s();
-        let command = Command::Fork { step: ForkStep::Report(old.id, report.clone()) };
-        let result = self.propose(command, Bytes::new()).await?;
-        ensure!(result == CommandResult::Done, "the cluster has refused the report: {result:?}");
+        // The old history may have unread reports of earlier forks. The own one ends the merge.
+        let unread = survivor.queue.forks().reports().filter(|(_, it)| it.acknowledged_by.is_none());
+        let reports = Vec::from_iter(
+            unread.chain([(old.id, &report)]).map(|(id, it)| ForkStep::Report(id, it.clone())),
+        );
+        for step in reports {
+            let result = self.propose(Command::Fork { step }, Bytes::new()).await?;
+            ensure!(result == CommandResult::Done, "the cluster has refused the report: {result:?}");
+        }
         tracing::warn!(
             saved = report.saved,
             damaged = report.damaged,

@@ -57,6 +57,8 @@ pub(super) struct Results {
     pub(super) sent_once: u64,
     /// Those of the cluster's for which the old history had results.
     pub(super) settled: u64,
+    /// Those on hold that the old history has released. That is not repeated, as it may rest on a lost change.
+    pub(super) released: u64,
 }
 
 /// Returns what `old` has done to the recipients that wait in the cluster's `message`.
@@ -84,6 +86,16 @@ fn steps(old: &Queue, message: &Message, proven: LogIndex) -> Vec<(Step, ItemId)
     message.unsettled().filter_map(step).collect()
 }
 
+/// True if the cluster holds a recipient of `message` whom `old` has released.
+fn has_lost_release(old: &Queue, message: &Message) -> bool {
+    let released_at = |it: &Message| it.envelope.extensions.hold.as_ref().and_then(|hold| hold.released_at);
+    old.message(message.id).is_some_and(|known| {
+        let is_released = |number| known.envelope.is_pending(number) && !known.envelope.is_on_hold(number);
+        released_at(&known).is_some_and(|at| Some(at) != released_at(message))
+            && message.unsettled().any(|number| message.envelope.is_on_hold(number) && is_released(number))
+    })
+}
+
 impl Merge {
     /// Commits those steps for all of the cluster's messages.
     pub(super) async fn apply_results(
@@ -107,6 +119,7 @@ impl Merge {
                         steps.iter().any(|(step, _)| matches!(step, Step::Settle | Step::Discard));
                     results.sent_once += u64::from(is_settled && !old.queue.contains(message.id));
                     results.settled += u64::from(is_settled);
+                    results.released += u64::from(has_lost_release(&old.queue, &message));
                     all.extend(steps);
                 }
             }

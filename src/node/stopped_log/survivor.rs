@@ -57,6 +57,8 @@ pub struct Survivor {
     pub queue: Queue,
     /// Every node that was a member at the checkpoint or later.
     pub members: BTreeMap<u64, Member>,
+    /// The ids of the members after its last entry.
+    pub last_members: BTreeSet<u64>,
     /// Bodies that the entries after the checkpoint have released.
     pub(super) released: BTreeSet<LogIndex>,
     /// Its last entry.
@@ -114,6 +116,7 @@ impl Survivor {
             log: Arc::new(log),
             queue: Queue::default(),
             members: BTreeMap::new(),
+            last_members: BTreeSet::new(),
             released: BTreeSet::new(),
             last: None,
             dir: dir.clone().into(),
@@ -129,6 +132,7 @@ impl Survivor {
             self.last = Some(checkpoint.applied);
             if !checkpoint.tables.is_empty() {
                 (self.members, tables) = decode_tables(&checkpoint.tables)?;
+                self.last_members = self.members.keys().copied().collect();
             }
         }
         // Other tables may not load with rows missing, and an export does not need them.
@@ -155,7 +159,10 @@ impl Survivor {
             self.last = Some(at);
             match decode_entry(log.head(location)?)? {
                 EntryContent::Blank => {}
-                EntryContent::Members(members) => self.members.extend(members),
+                EntryContent::Members(members) => {
+                    self.last_members = members.keys().copied().collect();
+                    self.members.extend(members);
+                }
                 EntryContent::Command(command) => self.apply(at, &command, location.body_bytes)?,
             }
         }

@@ -57,7 +57,7 @@ pub fn examine(file: &Path) -> anyhow::Result<Vec<Finding>> {
     files::check(&config, findings.about("keys"));
     disk::check(&config, findings.about("disk"));
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(Box::pin(async {
-        let answers = peers::ask(&known).await;
+        let answers = peers::ask(&known, &config).await;
         let own = answers.own_view(&config);
         rights::check(&config, file, own, findings.about("rights"));
         files::check_acme(&config, own, findings.about("ACME"));

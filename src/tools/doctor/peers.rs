@@ -59,9 +59,10 @@ impl Answers {
     }
 }
 
-/// Asks all members at once, with this node's own certificate.
-pub(super) async fn ask(config: &Config) -> Answers {
-    let client = AdminClient::as_node(config).map_err(|why| format!("{why:#}"));
+/// Asks all members at once, with this node's own certificate. Like a node, it also tries the node
+/// file's address if the cluster has `known` another.
+pub(super) async fn ask(known: &Config, file: &Config) -> Answers {
+    let client = AdminClient::as_node(known).map_err(|why| format!("{why:#}"));
     let ask_one = async |peer: &PeerSection| {
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(&peer.address)).await;
         let peer_port = connected.map_or(Err("no answer; is a firewall in the way?".into()), |it| {
@@ -75,7 +76,13 @@ pub(super) async fn ask(config: &Config) -> Answers {
         };
         (peer.id, Answer { admin: peer.admin.clone(), peer_port, view })
     };
-    Answers(join_all(config.cluster.peers.iter().map(ask_one)).await.into_iter().collect())
+    let ask_both = async |peer: &PeerSection| {
+        let recorded = ask_one(peer).await;
+        let moved = file.cluster.peers.iter().find(|it| it.id == peer.id && it.admin != peer.admin);
+        let Some(moved) = moved.filter(|_| recorded.1.view.is_err()) else { return recorded };
+        Some(ask_one(moved).await).filter(|(_, it)| it.view.is_ok()).unwrap_or(recorded)
+    };
+    Answers(join_all(known.cluster.peers.iter().map(ask_both)).await.into_iter().collect())
 }
 
 async fn view_of(client: &AdminClient, peer: &PeerSection) -> anyhow::Result<(PeerView, i64)> {

@@ -50,7 +50,7 @@ pub fn examine_start(file: &Path, config: &Config) -> anyhow::Result<StartReport
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(Box::pin(async {
         let mut alone = known.clone();
         alone.cluster.peers.retain(|peer| peer.id == config.node.id);
-        let answers = peers::ask(&alone).await;
+        let answers = peers::ask(&alone, config).await;
         let own = answers.own_view(config);
         ports::check(config, own.is_some(), &mut findings).await;
         // The running node has tried its own file, from within its unit.

@@ -17,6 +17,7 @@ pub mod members;
 pub mod pause;
 pub mod queue;
 pub mod route_check;
+pub mod route_text;
 pub mod routes;
 pub mod shape;
 pub mod status;

@@ -33,9 +33,9 @@ const REMEMBER_MS: u64 = 30 * 24 * 3600 * 1000;
 /// Most rows that one tick removes.
 const EXPIRE_MAX: usize = 5000;
 /// Most lost changes that a report lists.
-pub const LOST_CHANGES_MAX: usize = 1000;
+pub const LOST_CHANGES_MAX: usize = 500;
 /// Most characters of one of them.
-pub const LOST_CHANGE_CHARS_MAX: usize = 200;
+pub const LOST_CHANGE_CHARS_MAX: usize = 400;
 
 impl Origin {
     /// Returns the origin of `message`, which may have been saved before.
@@ -76,6 +76,8 @@ pub struct ForkReport {
     pub reported_unix_s: u64,
     /// Waiting messages that only that history had, and that the cluster has now.
     pub saved: u64,
+    /// Those of them that were put on hold, because a change of their route was lost.
+    pub held: u64,
     /// Messages that the cluster does not deliver again, because that history had settled them.
     pub settled: u64,
     /// Messages that both histories deliver; `None` if that cannot be told.
