@@ -157,6 +157,7 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("SettingsDiffer", 60, "settings_checksum{instance='b'}", "100+0", "7+0"),
     ("BackupOld", 26 * 60 + 1, "backup_timestamp_seconds", "0+60", "0+0"),
     ("RestoreUnfinished", 1440, "restore_unfinished", "0+0", "1+0"),
+    ("HistoryForked", 1, "history_forked", "0+0", "1+0"),
     ("DatacenterSilent", 1, "fleet_silent{datacenter='ny'}", "0+0", "1+0"),
     ("StandingAlone", 1, "fleet_alone{datacenter='la'}", "0+0", "1+0"),
     ("NoLease", 1, "fleet_unleased_messages", "0+0", "1+0"),
