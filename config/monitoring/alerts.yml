@@ -120,11 +120,10 @@ groups:
         annotations:
           summary: "The server of {{ $labels.domain }} rejects one message after another."
           description: >-
-            The domain's server has rejected five recipients in a row, or every recipient so far. That mail has
-            bounced, unless the route has `--keep-rejected`. The mail log and the domain's page in the panel show the
-            reply. If legitimate mail is affected, set that option, and run `holdfast queue retry --state rejected`
-            once the server is fixed. If the recipients do not exist, the domain needs a recipient list. The next
-            successful delivery clears the alert.
+            The domain's server has rejected five recipients in a row, or every recipient so far. The mail log and the
+            domain's page in the panel show the reply. Once the server is fixed, run `holdfast queue retry --state
+            rejected`. If the recipients do not exist, the domain needs a recipient list. The next successful delivery
+            clears the alert.
           runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastserverrejects
 
       - alert: HoldfastRejectedMailKept
@@ -134,7 +133,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }} keeps rejected mail that nothing retries."
           description: >-
-            The server of a route with `--keep-rejected` has rejected mail, which bounces at the end of its lifetime.
+            A route's server has rejected mail, or a bounce has failed. That mail is kept until the end of its lifetime.
             `holdfast queue list --state rejected` shows the replies. Fix the server and run `holdfast queue retry
             --state rejected`, or return the mail with `holdfast queue bounce --state rejected`.
           runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastrejectedmailkept
@@ -151,6 +150,40 @@ groups:
             route until it is fixed. If it rejects spam, make room with `holdfast queue remove --state rejected
             --to-domain DOMAIN`, and have the server accept that mail and file it as junk.
           runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastrejectedmailfull
+
+      - alert: HoldfastMailDelayed
+        expr: max by (cluster, domain) (holdfast_domain_delay_seconds) > 3600
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Mail for {{ $labels.domain }} has waited {{ $value | humanizeDuration }}."
+          description: >-
+            A domain's oldest mail has waited for over an hour, whatever its route. `holdfast queue shape` gives the
+            reason, and `holdfast route check DOMAIN` tries its servers.
+          runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastmaildelayed
+
+      - alert: HoldfastMailEnding
+        expr: max by (cluster) (holdfast_queue_ending_routes) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Mail in {{ $labels.cluster }} nears the end of its time."
+          description: >-
+            Mail that waits or is rejected will expire within two days, or quarantined mail will, of which the
+            postmaster has no notice. `holdfast status` names the route. Repair its server, or gain time with
+            `holdfast route pause`.
+          runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastmailending
+
+      - alert: HoldfastDrillFailed
+        expr: max by (cluster) (holdfast_drill_failed) == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The last drill of {{ $labels.cluster }} has failed."
+          description: >-
+            The last drill broke a promise, or could not check one. Read its report, fix the cause, and run the drill
+            again.
+          runbook: /usr/share/doc/holdfast/html/reference/alerts.html#holdfastdrillfailed
 
       - alert: HoldfastMailOld
         expr: max by (cluster) (holdfast_queue_oldest_age_seconds / holdfast_queue_lifetime_seconds) > 0.5

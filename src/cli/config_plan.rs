@@ -58,8 +58,10 @@ pub(super) struct Plan {
     pub(super) drastic: Vec<String>,
     /// Everything that the change takes away or overwrites, apart from pauses.
     pub(super) losses: Vec<String>,
-    /// The names of the pauses that it ends or rewords.
+    /// The names of the pauses that it rewords.
     pub(super) lost_pauses: Vec<String>,
+    /// The names of the pauses that the file lacks, and that stay.
+    pub(super) kept_pauses: Vec<String>,
 }
 
 /// Lists the names whose values differ, with both values.
@@ -92,15 +94,16 @@ impl Plan {
         let mut plan = Plan::default();
         plan.add_routes(cluster, wanted);
         for (name, now, wanted) in differing(&cluster.file.pauses, &wanted.pauses) {
+            // The file may be older than the pause, whose end could send mail to a broken server.
+            let Some(wanted) = wanted else {
+                plan.kept_pauses.push(name.clone());
+                continue;
+            };
             let line =
                 |sign, because: &String| format!("{sign} pauses.{} = {}", quoted(name), quoted(because));
-            plan.lines.extend(
-                now.map(|because| line('-', because))
-                    .into_iter()
-                    .chain(wanted.map(|because| line('+', because))),
-            );
+            plan.lines.extend(now.map(|because| line('-', because)).into_iter().chain([line('+', wanted)]));
             plan.lost_pauses.extend(now.map(|_| name.clone()));
-            plan.request.pauses.insert(name.clone(), wanted.cloned());
+            plan.request.pauses.insert(name.clone(), Some(wanted.clone()));
         }
         plan.add_lists(cluster, wanted)?;
         Ok(plan)

@@ -42,6 +42,9 @@ pub(super) enum RouteCommand {
         domain: String,
         #[command(flatten)]
         options: WithNamed<SetOptions>,
+        /// Send waiting mail to new hosts even if they refuse a test
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         access: Access,
     },
@@ -194,9 +197,10 @@ fn tls_policy(typed: &str) -> anyhow::Result<String> {
 /// Runs a `route` subcommand. Names are normalized here too, because older nodes do not do that.
 pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
     match command {
-        RouteCommand::Set { domain, options: WithNamed { options, named }, access } => {
-            set(&route_name(&domain)?, &options.parse(named)?, &access)?
-        }
+        RouteCommand::Set { domain, options: WithNamed { options, named }, force, access } => set(
+            &UpdateRoute { domain: route_name(&domain)?, options: options.parse(named)?, force },
+            &access,
+        )?,
         RouteCommand::List { access } => {
             let mut print =
                 |route: Item<ListedRoute>| access.show(&route, |route| println!("{}", line(route)));
@@ -219,15 +223,15 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
 }
 
 /// Sets a route, retrying across leader changes. The update is idempotent.
-fn set(domain: &str, options: &SettingsPatch, access: &Access) -> anyhow::Result<()> {
+fn set(update: &UpdateRoute, access: &Access) -> anyhow::Result<()> {
     let deadline = clock::after(RETRY_TIMEOUT);
-    let mut result = try_set(domain, options, access);
+    let mut result = try_set(update, access);
     while let Some(&RequestError { unknown, not_leader, .. }) = request_error(&result)
         && (unknown || not_leader)
         && clock::now() < deadline
     {
         std::thread::sleep(RETRY_PAUSE);
-        let retried = try_set(domain, options, access);
+        let retried = try_set(update, access);
         // Only a success resolves an unknown outcome.
         if retried.is_ok() || !unknown {
             result = retried;
@@ -242,15 +246,16 @@ fn set(domain: &str, options: &SettingsPatch, access: &Access) -> anyhow::Result
     Ok(())
 }
 
-fn try_set(domain: &str, options: &SettingsPatch, access: &Access) -> anyhow::Result<Item<RouteChanged>> {
-    let result = access.call(UpdateRoute { domain: domain.into(), options: options.clone() });
+fn try_set(update: &UpdateRoute, access: &Access) -> anyhow::Result<Item<RouteChanged>> {
+    let result = access.call(update.clone());
     if let Some(refusal) = request_error(&result).and_then(route_fallback::needed_upgrade) {
         return Err(refusal.into());
     }
     if !request_error(&result).is_some_and(route_fallback::is_needed) {
         return result;
     }
-    let (replacement, changed) = route_fallback::merge(domain, options, &leader_routes(access)?)?;
+    let (replacement, changed) =
+        route_fallback::merge(&update.domain, &update.options, &leader_routes(access)?)?;
     access.call_each(replacement, &mut drop)?;
     Ok(Item { json: json!(changed), typed: changed })
 }

@@ -86,6 +86,9 @@ pub(super) fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             let wanted = read(&file)?;
             let reads_stdin = file.as_os_str() == "-";
             let plan = Plan::of(&fetch(&access)?, &wanted)?;
+            for name in &plan.kept_pauses {
+                eprintln!("{name} stays paused, although the file does not say so: `route resume` ends that");
+            }
             let at_terminal =
                 std::io::stdin().is_terminal() || reads_stdin && std::io::stderr().is_terminal();
             let has_losses = !plan.losses.is_empty() || !plan.lost_pauses.is_empty();
@@ -179,8 +182,7 @@ fn print_losses(plan: &Plan, access: &Access) -> anyhow::Result<()> {
     let running = access.call(ShowStatus {})?.typed.pauses;
     let pauses = running.iter().filter(|pause| plan.lost_pauses.contains(&pause.domain)).map(|pause| {
         let Pause { domain, because, by, since } = pause;
-        let verb = if matches!(plan.request.pauses.get(domain), Some(None)) { "ends" } else { "rewords" };
-        format!("{verb} the pause of {domain}, set by {by} at {}: {because}", time_text(since * 1000))
+        format!("rewords the pause of {domain}, set by {by} at {}: {because}", time_text(since * 1000))
     });
     let losses = Vec::from_iter(pauses.chain(plan.losses.iter().cloned()));
     eprintln!("\nThis file");

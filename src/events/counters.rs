@@ -83,6 +83,8 @@ pub struct Counters {
     kept: IntCounter,
     /// Rejected recipients that bounced for lack of room.
     pub rejected_full: IntCounter,
+    /// DSNs that were dropped or have failed, and that no message awaited.
+    pub dropped_notices: IntCounter,
     /// Changes of the leader that this node saw.
     pub leader_changes: IntCounter,
     pub accept_seconds: Histogram,
@@ -186,9 +188,13 @@ impl Default for Counters {
             expired: counter("expired_recipients_total", "Recipients whose time was over."),
             removed: counter("removed_recipients_total", "Recipients that an operator removed."),
             kept: counter("kept_recipients_total", "Rejections after which the mail was kept."),
+            dropped_notices: counter(
+                "dropped_notices_total",
+                "DSNs that were dropped or have failed, while no message was kept for them.",
+            ),
             rejected_full: counter(
                 "rejected_full_total",
-                "Rejected recipients that bounced for lack of room.",
+                "Failed recipients of strangers' mail that found no room to be kept.",
             ),
             // Note: Every node counts every change, so take the maximum.
             leader_changes: counter("leader_changes_total", "Changes of leader that this node has seen."),

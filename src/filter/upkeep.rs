@@ -6,6 +6,8 @@
 //! | is older than its days, in cluster time | discarded, a minute after the lists have dropped it |
 //! | belongs to a removed customer | discarded |
 //!
+//! The mail of an operator's route stays beyond its days until the postmaster has been told of it.
+//!
 //! Each step needs the message's custody. The last two also need current settings, so that no
 //! recovery that is under way loses to them.
 //!
@@ -41,6 +43,7 @@ use holdfast_fleet::settings::SharedSettings;
 use holdfast_tenancy::filter::decision::Decision;
 use holdfast_tenancy::filter::place;
 use holdfast_tenancy::kind::Kind;
+use holdfast_tenancy::notices::heard::Heard;
 use holdfast_tenancy::{ServiceError, View};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -191,7 +194,19 @@ impl Upkeep {
             is_removed || is_expired(ClusterTime(entry.position.born_ms), days.ms() + GRACE_MS, queue.now())
         };
         let old = queue.own_quarantined(owner, Position::OLDEST).take_while(|it| is_past(it, days));
+        // A customer's people have their digests.
+        let needs_notice = owner.customer.is_empty() && !is_removed && queue.awaits_bounces();
+        let view = View::new(&queue, clock::wall());
+        let is_heard_of = |it: &Entry| {
+            Heard::lets_end(
+                &view,
+                &Heard::of_quarantine(),
+                ClusterTime(it.position.born_ms),
+                days.ms() / 1000,
+            )
+        };
         let old = old.filter(|it| it.class != Class::Rejected && is_past(it, it.days_min));
+        let old = old.take_while(|it| !needs_notice || is_heard_of(it));
         let undecided =
             old.map(|it| it.position.item).filter(|it| !Decision::exists(&queue, &owner.customer, *it));
         let items = Vec::from_iter(undecided.take(ITEMS_MAX));

@@ -43,7 +43,7 @@ use super::signals::{SignalAction, Signals};
 use super::{open_relay, preflight, supervisor, tls};
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 59] = [
+const RELOADABLE: [&str; 60] = [
     "acme.ca",
     "acme.contact",
     "acme.directory",
@@ -82,6 +82,7 @@ const RELOADABLE: [&str; 59] = [
     "queue.messages_max",
     "queue.notice_lifetime",
     "queue.notices_max",
+    "queue.postmaster_notice",
     "smtp.bare_line_ends",
     "smtp.block_lists",
     "smtp.certificate",

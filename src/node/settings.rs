@@ -153,6 +153,7 @@ pub(crate) fn delivery_config(
         lifetimes: Lifetimes { mail: config.queue.lifetime.ms(), notices: config.queue.notice_lifetime.ms() },
         messages_max: config.queue.messages_max,
         notices_max: config.queue.notices_max,
+        postmaster_notice_ms: config.queue.postmaster_notice.ms(),
         delay_notice_ms: config.queue.delay_notice.ms(),
         retry: Backoff { min_ms: d.retry_min.ms(), max_ms: d.retry_max.ms() },
         limits: schedule::ConnectionLimits { connections_max: d.max_connections, per_destination: pace },

@@ -23,6 +23,7 @@ use super::error::ServiceResult;
 use super::last_results::{self, LastResults, Outcome, Watch};
 use super::route::{LastRouteCheck, own_route, route_version};
 use super::route_advice::{UNKNOWN_POSTMASTER, explain};
+use super::route_mail::RouteMail;
 use super::timestamp::Timestamp;
 use super::view::View;
 use super::{pause, suspension};
@@ -166,6 +167,27 @@ impl DomainStatus {
         })
     }
 
+    /// Returns the status of one of the operator's routes, under which this mail waits.
+    pub(super) fn of_route(view: &View<'_>, mail: &RouteMail) -> ServiceResult<DomainStatus> {
+        let facts = Facts {
+            waiting: mail.waiting.recipients,
+            is_drained: mail.waiting.recipients == 0,
+            on_hold: mail.waiting.on_hold,
+            oldest_at: mail.waiting.oldest_unix_s.map(Timestamp),
+            is_tried: mail.waiting.code.is_some(),
+            keeps_rejected: true,
+            ..Facts::read(view, &mail.name)?
+        };
+        Ok(DomainStatus {
+            safe_until: mail.waiting_ends_at(),
+            rejected: mail.rejected.recipients,
+            rejected_safe_until: mail.rejected_ends_at(),
+            // It names the panel's buttons.
+            remedy: None,
+            ..judge(&facts)
+        })
+    }
+
     fn new(state: MailState, label: &'static str, detail: impl Into<String>) -> DomainStatus {
         let detail = detail.into();
         let remedy = None;
@@ -263,7 +285,7 @@ impl Facts {
             is_held: queue.route(name).is_some_and(|(_, entry)| entry.route.is_none()),
             is_paused: queue.pause_covering(name).is_some(),
             own_pause_until: if pause::is_running(queue, name) { pause::end(view, name)? } else { None },
-            keeps_rejected: own_route(view, name).is_some_and(|it| it.keep_rejected)
+            keeps_rejected: own_route(view, name).is_some_and(|it| it.keeps_rejected(name))
                 || view.rejected(name).recipients > 0,
             waiting: waiting.recipients,
             is_drained: !name.starts_with(['.', '*']) && view.is_drained(name),

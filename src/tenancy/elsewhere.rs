@@ -39,7 +39,7 @@ impl Waiting {
         }
     }
 
-    fn add(&mut self, other: &Waiting) {
+    pub(super) fn add(&mut self, other: &Waiting) {
         if other.code.is_some() && (self.code.is_none() || other.recipients > self.recipients) {
             self.code.clone_from(&other.code);
         }
@@ -73,7 +73,7 @@ impl Rejected {
         }
     }
 
-    fn add(&mut self, other: Rejected) {
+    pub(super) fn add(&mut self, other: Rejected) {
         self.oldest_unix_s = self.oldest_unix_s.into_iter().chain(other.oldest_unix_s).min();
         self.recipients += other.recipients;
     }

@@ -1,6 +1,6 @@
 //! Pure. The latest results of a domain's mail, replicated so that every node and leader has them.
 //!
-//! Customers' domains have last results, and routes with `wait_if_refused`. These records describe
+//! Customers' domains have last results, and routes unless they refuse to wait. These records describe
 //! mail, so they belong in no backup.
 //!
 //! | record | written by | read by |
@@ -185,7 +185,7 @@ impl<'a> Watch<'a> {
         let route = entry.route.as_ref()?;
         let claim = queue.records().version(Owner::key(domain).as_str());
         // The domains under a wide route have one server only if the route names its hosts.
-        let is_asked = route.wait_if_refused && (route_name == domain || !route.hosts.is_empty());
+        let is_asked = route.wait_if_refused.is_on() && (route_name == domain || !route.hosts.is_empty());
         let name = if claim == LogIndex(0) { is_asked.then_some(route_name)? } else { domain };
         let owner = queue.fleet().and_then(|_| queue.records().get(Owner::key(domain).as_str()));
         let stored_claim =
@@ -253,7 +253,7 @@ pub fn listed(queue: &Queue, domain: &str, max: usize) -> Vec<Mailbox> {
 pub fn waiting_recipient(queue: &Queue, domain: &str) -> Option<Mailbox> {
     let message = queue.message(queue.backlog().of(domain)?.sample?)?;
     let mut waiting =
-        message.envelope.recipients.iter().filter(|to| !to.state.is_settled()).map(|to| &to.address);
+        message.pending().map(|number| &message.envelope.recipients[usize::from(number)].address);
     waiting.find(|to| to.domain() == domain && to.is_ascii()).cloned()
 }
 

@@ -120,6 +120,7 @@ pub mod rewrite;
 pub mod route;
 pub mod route_advice;
 pub mod route_host;
+pub mod route_mail;
 pub mod routing_right;
 pub mod search;
 pub mod secret;

@@ -87,14 +87,14 @@ fn row(kind: Kind) -> [Fate; 9] {
         | Notification | PlansTold | SendingLimits | Suspended | Suspension =>
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Ends, Stays, Stays],
         Allowance | Beginning | Decision | DecisionBell | DeliveryRetry | FormerDomain | FormerHolder
-        | RejectionsTold | RelayAllowance | SendingRemoval | TestMail | TestMailWay | Undelivered | Webhook
-        | WebhookResult =>
+        | Heard | RejectionsTold | RelayAllowance | SendingRemoval | TestMail | TestMailWay | Undelivered
+        | Webhook | WebhookResult =>
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Lapses, Stays, Stays],
         Reseller | ResellerLogo =>
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Stays, Stays, Ends],
         // These are the service's own. A customer's logs outlive it.
         Archiving | Awaited | Backup | Conflict | CountsSerial | Drill | Egress | FilterRemoval | Guard
-        | LogStore | Model | Outbox | Retention | Secret | Statements | UpgradeHold => [Stays; 9],
+        | LogStore | Model | Outbox | Postmaster | Retention | Secret | Statements | UpgradeHold => [Stays; 9],
     }
 }
 

@@ -69,7 +69,7 @@ impl Rule {
             | InvitationBounce | KeyUse | ListChange | LoginLink | Notification | Outage | Outbox
             | PasswordLink | PlansTold | RejectionsTold | RelayAllowance | RelayCheck | Request
             | SendingCheck | SendingRemoval | SentForms | Session | SsoAttempt | TestMail | TestMailWay
-            | Undelivered | Webhook | WebhookResult => Rule::Bookkeeping,
+            | Undelivered | Webhook | WebhookResult | Heard | Postmaster => Rule::Bookkeeping,
         }
     }
 }

@@ -30,11 +30,12 @@ use jepsen_style_tests::tools::program;
 /// Brings a cluster into some state, and archives it in a folder.
 type Writer = fn(&Path);
 
-const PARTS: [(&str, Writer); 19] = [
+const PARTS: [(&str, Writer); 20] = [
     ("relay", relay::write),
     ("applications", applications::write),
     ("partners", relay::partners),
     ("fork", relay::fork),
+    ("bounces", relay::bounces),
     ("fleet", fleet::write),
     ("cells", fleet::cells),
     ("watermarks", fleet::watermarks),

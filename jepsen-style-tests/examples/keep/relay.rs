@@ -215,6 +215,34 @@ pub fn partners(folder: &Path) {
     archive(&mut nodes, "", folder);
 }
 
+/// Mail that awaits its bounce, and mail whose bounce has failed: one of each in the checkpoints, and one
+/// only in the log. Their route has said no to keeping.
+pub fn bounces(folder: &Path) {
+    let mut nodes = kept::prepare("127.0.0.1:2653");
+    (1..=3).for_each(|id| nodes.start(id));
+    super::wait_newest_level(&nodes);
+    let [server, senders] = ["127.0.0.1:2601", "127.0.0.1:2602"].map(Customer::start_at);
+    nodes.route_bouncing("test.example", server.address());
+    nodes.route("client.test.example", senders.address());
+    server.set_refusal("RCPT", Some("550 5.7.1 not now"));
+    senders.set_refusal("RCPT TO:<waits", Some("450 4.2.0 later"));
+    senders.set_refusal("RCPT TO:<fails", Some("550 5.7.26 unsigned"));
+    let mut client = Client::connect(1, &nodes.smtp(1)).expect("node 1 listens");
+    for (round, place) in (1..).zip(["checkpoint", "log"]) {
+        for name in ["waits", "fails"].map(|fate| format!("{fate}-{place}")) {
+            assert!(client.transact(&name, &["r"], &message(&name, 1500)).id.is_some());
+        }
+        wait_for("both bounces", Duration::from_secs(30), || {
+            let list = String::from_utf8_lossy(&nodes.insist(&["queue", "list"]).stdout).into_owned();
+            ["4.2.0 later", "its bounce failed"].iter().all(|words| list.matches(words).count() == round)
+        });
+        if round == 1 {
+            super::wait_checkpoints();
+        }
+    }
+    archive(&mut nodes, "", folder);
+}
+
 /// Waiting mail that node 3 has saved from a history that gave way, and the report of that.
 pub fn fork(folder: &Path) {
     let mut nodes = kept::prepare("127.0.0.1:2653");

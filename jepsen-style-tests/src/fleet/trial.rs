@@ -223,7 +223,10 @@ impl Trial {
         self.end_outage();
         self.fleet.addresses().iter().for_each(|(node, address)| probe(*node, address, &self.record));
         let names = self.fleet.names();
-        polled(PATIENCE, || names.iter().all(|name| self.fleet.nodes(name).queued().unwrap_or(0) == 0));
+        polled(PATIENCE, || {
+            names.iter().for_each(|name| self.fleet.nodes(name).return_rejected());
+            names.iter().all(|name| self.fleet.nodes(name).queued().unwrap_or(0) == 0)
+        });
         std::thread::sleep(Duration::from_millis(ERASE_WITHIN + 2_000));
         self.note_ends_and_balances();
         let mut waiting = BTreeSet::new();

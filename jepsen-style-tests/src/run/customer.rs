@@ -56,6 +56,7 @@ struct Shared {
     unanswered: Mutex<Vec<(Instant, String)>>,
     tries: Mutex<BTreeMap<String, usize>>,
     down: AtomicBool,
+    refuses_bounces: AtomicBool,
     refusals: Mutex<BTreeMap<String, String>>,
     /// Refusals after which all of them end; 0 for never.
     refusals_left: AtomicUsize,
@@ -124,6 +125,11 @@ impl Customer {
             Some(reply) => refusals.insert(start.into(), format!("{reply}\r\n")),
             None => refusals.remove(start),
         };
+    }
+
+    /// Refuses the first bounce of every other sender from now on.
+    pub fn refuse_some_bounces(&self) {
+        self.shared.refuses_bounces.store(true, Ordering::SeqCst);
     }
 
     /// Ends all refusals after `count` more.
@@ -286,9 +292,15 @@ fn take(
         lock(&shared.unanswered).push((Instant::now(), first));
         return None;
     }
+    let is_refused_bounce = || {
+        shared.refuses_bounces.load(Ordering::SeqCst)
+            && is_bounce(&octets)
+            && digest(first.as_bytes()).is_multiple_of(2)
+            && tried(shared, &first) <= 1
+    };
     if first.starts_with("late") && tried(shared, &first) <= 1 {
         Some("451 4.3.0 try again\r\n")
-    } else if first.starts_with("no") {
+    } else if first.starts_with("no") || is_refused_bounce() {
         Some("554 5.7.1 not wanted\r\n")
     } else {
         let mut taken = lock(&shared.taken);
@@ -304,6 +316,11 @@ fn take(
         }
         Some("250 2.0.0 taken\r\n")
     }
+}
+
+/// True for a notice of a failure.
+pub fn is_bounce(octets: &[u8]) -> bool {
+    String::from_utf8_lossy(octets).contains("\r\nAction: failed\r\n")
 }
 
 /// Ends a connection without a word, as the first recipient wants it.

@@ -89,6 +89,7 @@ pub fn run(options: &Options, workload: Workload, nemeses: &[Nemesis], folder: &
     nodes.wait_accepting();
     nodes.route("test.example", customer.address());
     nodes.route("client.test.example", senders_own.address());
+    senders_own.refuse_some_bounces();
     let mut random = Random::new(options.seed);
     let record = Record::new();
     let epoch = std::time::SystemTime::now();
@@ -122,7 +123,10 @@ pub fn run(options: &Options, workload: Workload, nemeses: &[Nemesis], folder: &
         probe(*node, address, &record);
     }
     let is_empty = || watcher.status().is_some_and(|s| s["queue"]["messages"] == 0);
-    waited(DRAIN, is_empty);
+    waited(DRAIN, || {
+        lock(&nodes).return_rejected();
+        is_empty()
+    });
     // The last copy may still be on its way from the customer's thread.
     std::thread::sleep(Duration::from_millis(ERASE_WITHIN + 2_000));
     let left = left(&lock(&nodes));

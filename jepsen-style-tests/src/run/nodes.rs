@@ -14,6 +14,9 @@ use crate::machines::hosts::Hosts;
 use crate::scratch::Scratch;
 use crate::tools::{draw_from_lane, is_installed, program, runs_as_root, signal, wait_for, waited};
 
+/// The options of a route under which every 5xx reply bounces at once.
+pub const BOUNCING: [&str; 4] = ["--keep-rejected", "false", "--wait-if-refused", "false"];
+
 /// Connections that wait, and what an operator does, take no longer than this on a machine that is busy with something else.
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -580,7 +583,22 @@ impl Nodes {
         self.set_route(domain, &["--to", to]);
     }
 
-    /// The same with these words of `route set`, some of which the cluster understands only once it knows that all its members do.
+    /// Sets a route under which every 5xx reply bounces at once.
+    ///
+    /// # Panics
+    /// If the command fails.
+    pub fn route_bouncing(&self, domain: &str, to: &str) {
+        self.set_route(domain, &[&["--to", to], &BOUNCING[..]].concat());
+    }
+
+    /// Returns the rejected mail to its senders, as an operator would whose server does not want it.
+    pub fn return_rejected(&self) {
+        if self.status().is_some_and(|status| status["warnings"].to_string().contains("--state rejected")) {
+            drop(self.ask(&["queue", "bounce", "--state", "rejected", "--yes"]));
+        }
+    }
+
+    /// Sets a route with these words of `route set`, some of which the cluster understands only once it knows that all its members do.
     ///
     /// # Panics
     /// If the command fails.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::checkers::history::{Notice, Sample, What};
-use crate::run::customer::Customer;
+use crate::run::customer::{Customer, is_bounce};
 use crate::run::nodes::{Nodes, holdfast};
 use crate::run::record::Record;
 use crate::run::replacement::machine_of;
@@ -155,14 +155,16 @@ fn octets(pid: u32, field: &str) -> u64 {
 pub(crate) fn take_all(customers: &[&Customer], senders_own: &Customer, record: &Record, stop: &AtomicBool) {
     loop {
         let is_last = stop.load(Ordering::SeqCst);
-        for (moment, mut taken) in customers.iter().flat_map(|customer| customer.drain()) {
+        let taken = customers.iter().flat_map(|customer| customer.drain());
+        // The postmaster gets the nodes' own notices.
+        for (moment, mut taken) in taken.filter(|(_, it)| it.recipient != "postmaster") {
             taken.octets = Vec::new();
             record.note_at(moment, What::Taken(taken));
         }
         for (moment, recipient) in customers.iter().flat_map(|customer| customer.drain_unanswered()) {
             record.note_at(moment, What::Unanswered { recipient });
         }
-        for (moment, taken) in senders_own.drain() {
+        for (moment, taken) in senders_own.drain().into_iter().filter(|(_, it)| is_bounce(&it.octets)) {
             record.note_at(moment, What::Notice(notice(&taken.recipient, &taken.octets)));
         }
         if is_last {

@@ -40,6 +40,7 @@ mod p1_replaced_node;
 mod p1_spilled;
 mod p1_summaries;
 mod p1_upgrade;
+mod p1_ways_out;
 mod p3_at_rest;
 mod p4_hand_over;
 mod p4_reload;

@@ -125,6 +125,8 @@ pub struct QueueSection {
     pub notices_max: usize,
     /// Age at which a requested delay DSN is sent.
     pub delay_notice: Span,
+    /// Time for which mail waits, or is kept, before the postmaster is told.
+    pub postmaster_notice: Span,
     /// Longest time from settlement to the erasure of a body.
     pub erase_within: Span,
     /// Time without quorum or placement after which a message is withdrawn.
@@ -308,6 +310,7 @@ impl Default for QueueSection {
             notice_lifetime: seconds(2 * 86_400),
             notices_max: 20_000,
             delay_notice: seconds(4 * 3600),
+            postmaster_notice: seconds(15 * 60),
             erase_within: seconds(10),
             accept_timeout: seconds(30),
         }

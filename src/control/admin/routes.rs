@@ -57,13 +57,17 @@ pub struct UpdateRoute {
     pub domain: String,
     /// The options to change.
     pub options: SettingsPatch,
+    /// Sends waiting mail to new hosts without a test.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 impl Operation for UpdateRoute {
     type Answer = RouteChanged;
 
     fn policy(&self) -> Policy {
-        let action = format!("route set {}{}", self.domain, flags(&json!(self.options), ""));
+        let force = if self.force { " --force" } else { "" };
+        let action = format!("route set {}{}{force}", self.domain, flags(&json!(self.options), ""));
         Policy {
             role: Role::Admin,
             runs_on: RunsOn::PrimarysLeader,
@@ -73,10 +77,13 @@ impl Operation for UpdateRoute {
     }
 
     async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
-        let UpdateRoute { domain, options } = self;
+        let UpdateRoute { domain, options, force } = self;
         let service = context.service;
         if let Ok(domain) = address::domain(&domain) {
             service.before_routing(&domain, &options).await?;
+        }
+        if !force {
+            context.operations.test_new_hosts(&domain, &options).await?;
         }
         let endings = Endings::prepare(service, &[&domain], &[]).await?;
         let warnings = alias_warnings(service, &domain, &options);

@@ -183,6 +183,7 @@ fn metrics_response(operations: &Operations, operator: Option<&Operator>, reques
             let all = sample(operations).text()
                 + &backup::gauge(operations)
                 + &metrics::customers::text(operations)
+                + &metrics::delays::text(operations)
                 + &metrics::fleet::text(operations)
                 + &operations.delivery.counters().text();
             if operator.map_or(operations.admits_us_persons_only(), |it| it.role < Role::Read) {

@@ -387,7 +387,7 @@ impl Caller {
             let ShownSettings(was) = ShownSettings::of(tx, &access.domain);
             let (settings, changes) = self.write_settings(tx, &access, &update.settings)?;
             let mut warnings = Vec::from_iter(self.after_partners(tx, &access, &was, &settings.0)?);
-            if was.keep_rejected && !settings.0.keep_rejected {
+            if was.keep_rejected.is_on() && !settings.0.keep_rejected.is_on() {
                 warnings.push(self.after_keeping_ends(tx, &access)?);
             }
             acts.extend(changes.iter().map(String::as_str));

@@ -26,6 +26,7 @@ impl Service {
         background.start("history", RunsOn::Primary, self, Self::keep_history);
         background.start("sender_lists", RunsOn::Primary, self, Self::pack_senders);
         background.start("outage_notices", RunsOn::Primary, self, Self::watch_outages);
+        background.start("postmaster_notices", RunsOn::Primary, self, Self::watch_routes);
         background.start("webhooks", RunsOn::Primary, self, Self::call_webhooks);
         background.start("reseller_defaults", RunsOn::Primary, self, Self::spread_defaults);
         background.start("pause_expiry", RunsOn::Primary, self, Self::end_pauses);

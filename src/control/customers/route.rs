@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_cluster::LogIndex;
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::record_change::RouteWrite;
 use holdfast_core::queue::tables::routes::{Protocol, RouteChange, TlsPolicy};
-use holdfast_core::queue::{DomainSettings, feature_level};
 use holdfast_core::text::thousands;
 use holdfast_relay::deliver::host::guard::{Blocked, Guard};
 use holdfast_relay::deliver::host::own_addresses;
@@ -345,9 +345,7 @@ impl Caller {
                 route_host::text(host)
             )));
         }
-        let mut route = merge(current, hosts.to_vec(), tls)?;
-        route.keep_rejected |= current.is_none() && view.queue().level() >= feature_level::REJECTIONS;
-        Ok(route)
+        merge(current, hosts.to_vec(), tls)
     }
 
     fn redirected_at(&self, view: &View<'_>, access: &DomainAccess) -> ServiceResult<Option<Timestamp>> {

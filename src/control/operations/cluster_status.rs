@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use super::capability::{Ability, Capability};
 use super::capacity::Capacity;
 use super::context::Operations;
+use super::ending;
 use super::fleet_health::FleetHealth;
 use super::node_file_facts::{NodeFileFacts, differing_settings, drift, unnamed_hosts};
 use super::node_status::{AcmeState, NodeStatus};
@@ -240,7 +241,9 @@ impl Operations {
         let is_news =
             |it: &&Problem| !matches!(&it.kind, Kind::Refusal(why) if Some(why) == why_not.as_ref());
         let problems = members.iter().flat_map(|it| &it.problems).filter(is_news).map(Problem::line);
-        let problems = problems.chain(capacity.iter().filter_map(Capacity::problem)).collect();
+        let endings = self.endings();
+        let problems = problems.chain(capacity.iter().filter_map(Capacity::problem));
+        let problems = problems.chain(ending::lines(&endings, false)).collect();
         ClusterStatus {
             cluster_id: self.cluster_id.clone(),
             config_hash: facts.config_hash(&self.cluster.members()),
@@ -261,6 +264,7 @@ impl Operations {
                 .chain(self.earlier_wrapping_key())
                 .chain(self.bouncing())
                 .chain(self.kept_rejections())
+                .chain(ending::lines(&endings, true))
                 .chain(self.unused_logins())
                 .chain(self.log_stores().failures())
                 .chain(self.fleet_drift())

@@ -14,7 +14,7 @@
 //!   without a route, cannot.
 //! * A reply such as `Relay access denied` from a route's host bounces mail only at the fifth
 //!   attempt, which leaves time for a detour. A 4yz reply with such words leads to one too. For
-//!   other wording, an operator's route needs `--wait-if-refused`.
+//!   other wording, an operator's route must not have `--wait-if-refused false`.
 //! * Checks stop at RCPT, and miss a server that refuses later. Then the mail itself is tried
 //!   through each datacenter in turn, and directly again every few minutes.
 

@@ -10,6 +10,7 @@
 //! | `silent_ways`, `stranded` | find dead ways to hosts, and mail that waits only because of the leader |
 //! | `tunnel`, `tunnel_state`, `detours` | reach a server through another datacenter |
 //! | `capability` | what a node can do now |
+//! | `new_hosts` | test the hosts that `route set` is about to send waiting mail to |
 //! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
 //! | `dkim`, `domain_keys` | the keys that sign the service's own mail; those of the operator's domains |
@@ -30,6 +31,7 @@
 //! | `datacenters` | add, drain, take over and remove the clusters of a fleet; their status |
 //! | `steering` | the addresses that senders are given; probes and availability |
 //! | `rejected` | deliver again, or return, the mail that a domain's server has rejected |
+//! | `ending` | the mail of the operator's routes that nears its end |
 //! | `readable_mail`, `stored_message` | the waiting mail that a customer may read; any content |
 //! | `jobs` | the list of background jobs |
 //! | `drill` | failover drills |
@@ -57,6 +59,7 @@ pub mod dkim;
 pub mod domain_keys;
 pub mod drain;
 pub mod drill;
+mod ending;
 pub mod error;
 mod fitness;
 pub mod fleet_call;
@@ -72,6 +75,7 @@ pub mod looks;
 pub mod mailboxes;
 pub mod members;
 pub mod model;
+mod new_hosts;
 pub mod node_file_facts;
 pub mod node_status;
 pub mod outgoing;

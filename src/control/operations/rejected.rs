@@ -17,6 +17,7 @@ impl Operations {
         let queue = lock(&self.queue);
         let mut domains = queue.rejected().domains();
         let (first, _) = domains.next()?;
+        let first = if first == "*" { "customers' outgoing mail" } else { first };
         let others = match domains.count() {
             0 => String::new(),
             count => format!(" and {}", counted(count, "other domain")),
@@ -77,7 +78,7 @@ impl Operations {
         ids: &[MessageId],
         domain: Option<&str>,
     ) -> Result<(), OperationError> {
-        if lock(&self.queue).rejected().usage(domain).items == 0 {
+        if lock(&self.queue).rejected().usage(None).items == 0 {
             return Ok(());
         }
         let mut items = Vec::new();

@@ -11,7 +11,7 @@
 //!
 //! | recipient | the check fails if the host |
 //! | --- | --- |
-//! | addresses that it took before (customers, `--wait-if-refused`) | refuses them all |
+//! | addresses that it took before | refuses them all |
 //! | else the domain's postmaster | denies relaying or rejects the client, even by 4xx |
 //! | either | accepts none, and demands TLS or a login, by 530 or in the usual words |
 //! | either, after TLS failed | neither accepts one nor calls it unknown |
@@ -110,6 +110,8 @@ pub(super) enum Purpose {
     Survey,
     /// The choice of the node or datacenter that delivers.
     Steering,
+    /// A test of hosts that waiting mail is about to get.
+    NewHosts,
 }
 
 /// The way on which a check reaches hosts.
@@ -331,10 +333,14 @@ impl Operations {
         let exists = purpose == Purpose::NamedDomain || has_exact_route(&lock(&self.queue), domain);
         let postmaster = postmaster_of(domain).ok().filter(|_| exists);
         let is_report = purpose != Purpose::Steering;
-        Questions {
-            usual: self.addresses_to_ask(domain, way),
-            for_report: is_report.then(|| postmaster.map_or(Asked::Senders, Asked::Unproven)),
+        let mut usual = self.addresses_to_ask(domain, way);
+        if purpose == Purpose::NewHosts {
+            let queue = lock(&self.queue);
+            let mut known = if let Some(Asked::Taken(taken)) = usual { taken } else { Vec::new() };
+            known.extend(listed(&queue, domain, 1).into_iter().chain(waiting_recipient(&queue, domain)));
+            usual = (!known.is_empty()).then_some(Asked::Taken(known));
         }
+        Questions { usual, for_report: is_report.then(|| postmaster.map_or(Asked::Senders, Asked::Unproven)) }
     }
 
     fn addresses_to_ask(&self, domain: &str, way: Way<'_>) -> Option<Asked> {

@@ -17,8 +17,8 @@ pub enum Change {
     Removed(MessageId),
     /// A message left the queue, because another cluster has it now.
     Ceded(MessageId),
-    /// A message has no pending recipient left, and stays for a quarantined one.
-    OnlyQuarantined(MessageId),
+    /// A message has no pending recipient left, and stays for one that is quarantined or bouncing.
+    SetAside(MessageId),
     /// Routes, pauses or holds changed, first at this time. The queue must be scanned again.
     Routes(ClusterTime),
 }

@@ -1,6 +1,7 @@
 //! Pure. Invariants of the queue, checked after every command in tests and debug builds.
 //!
-//! * P1: a queued message has a pending or quarantined recipient; a settled message is not queued.
+//! * P1: a queued message has an unsettled recipient; a settled message is not queued.
+//! * P1: the bounce that a recipient awaits is queued.
 //! * P3: each body belongs to one message or one set of pieces, so erasing it harms no other.
 //! * An id is queued or among the recent ids, never both.
 //! * The audit log is one unbroken chain, and holds each event once.
@@ -29,6 +30,7 @@ impl Queue {
     #[cfg(any(test, feature = "sim"))]
     pub fn check(&self) {
         use super::Totals;
+        use super::rejections::Bounce;
         let mut seen = std::collections::BTreeSet::new();
         let pieces = self.tables.pieces.values().flat_map(|p| p.parts.values().map(|(index, _)| *index));
         pieces.for_each(|index| assert!(seen.insert(index), "body {index} belongs to two"));
@@ -46,9 +48,16 @@ impl Queue {
         });
         assert!(each.is_ok(), "a row is unreadable");
         assert_eq!(self.messages.totals(), totals);
-        assert_eq!(self.totals().messages, messages.iter().filter(|it| !it.is_only_quarantined()).count());
+        assert_eq!(self.totals().messages, messages.iter().filter(|it| !it.is_set_aside()).count());
         self.messages.index().check(&messages);
-        self.messages.rejected().check(&messages);
+        self.messages.failures().check(&messages);
+        for message in messages.iter().filter(|it| !self.is_stranded(it)) {
+            for number in message.bouncing() {
+                let bounce = message.envelope.extensions.tagged.bounces[&number];
+                let is_queued = matches!(bounce, Bounce::Waiting { dsn, .. } if self.has_row(dsn));
+                assert!(is_queued, "{} awaits a bounce that has left", message.id);
+            }
+        }
         let mut copies = Vec::new();
         let mut by_epoch = std::collections::BTreeMap::new();
         let mut count = |message: &Message| {

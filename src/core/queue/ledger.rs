@@ -18,7 +18,7 @@ pub struct Ledger {
     pub accepted: u64,
     /// Messages delivered to all their recipients.
     pub handed_off: u64,
-    /// Messages with a rejected or expired recipient, and no removed one.
+    /// Messages with a rejected or expired recipient, and no removed one. It falls if a bounce fails.
     pub bounced: u64,
     /// Messages with a recipient that an operator removed.
     pub removed: u64,

@@ -3,9 +3,11 @@
 //! | state | next | by |
 //! | --- | --- | --- |
 //! | pending | delivered | the destination's 2yz to end-of-data |
-//! | pending | failed | a 5yz, with a DSN to the sender in the same entry |
-//! | pending | expired | the lifetime in cluster time, with a DSN |
-//! | pending | removed | an operator |
+//! | pending | bouncing | a 5yz, or the lifetime in cluster time; its bounce is in the same entry |
+//! | bouncing | failed, or expired | a server takes the bounce |
+//! | bouncing | pending, and [rejected](super::rejections) | the bounce fails, expires or is removed |
+//! | pending | failed, or expired | the same causes, if the leader finds that no bounce need be awaited |
+//! | pending, or bouncing | removed | an operator |
 //! | pending | discarded | a deletion after its [rejection](super::rejections); no DSN |
 //! | quarantined | pending | a recovery |
 //! | quarantined | discarded | a deletion, its age, or its customer's removal; no DSN |
@@ -18,7 +20,6 @@
 //! erased. A crash at any point leaves a recipient in one of these states.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::IpAddr;
 
 use bincode::de::Decoder;
@@ -30,81 +31,17 @@ use serde::{Deserialize, Serialize};
 
 use super::feature_level;
 use super::fleet::Custody;
+pub use super::message_id::{ClusterTime, MessageId};
 use super::origin::Origin;
 use super::outgoing::Outgoing;
 use super::quarantine::judgement::{Class, Judged, Judgement, QuarantineOwner};
 use super::quarantine::options::Days;
-use super::rejections::{Rejection, RejectionState};
+use super::rejections::{Bounce, Rejection, RejectionState};
 use super::settings::PARTNERS_TAG;
 use super::tables::row_codec::{decode_row, encode_row, row_level};
 use super::tagged::{Tag, tagged};
 use crate::smtp::address::{Mailbox, ReversePath};
 use crate::smtp::dsn_options;
-
-/// Cluster time in milliseconds since the cluster was formed.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
-pub struct ClusterTime(pub u64);
-
-/// A message id of 80 bits: creation time (42), node (8), start number (14) and a counter (16). Ids
-/// sort by time and are unique across nodes and restarts. See [`super::Queue::knows_id`] for restores.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
-pub struct MessageId(pub u128);
-
-holdfast_storage::columns!(MessageId { 0: u128 });
-
-const DIGITS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
-
-impl MessageId {
-    /// Bits of the parts below the tick.
-    const BELOW_TICK: u32 = 38;
-
-    /// Builds an id created at `tick` on `node`.
-    pub fn new(tick: ClusterTime, node: u64, start: u64, count: u16) -> MessageId {
-        let low = (node as u128 & 0xff) << 30 | (start as u128 & 0x3fff) << 16 | count as u128;
-        MessageId((tick.0 as u128 & ((1 << 42) - 1)) << Self::BELOW_TICK | low)
-    }
-
-    /// The cluster time at which the id was created.
-    pub fn created_at(self) -> ClusterTime {
-        ClusterTime((self.0 >> Self::BELOW_TICK) as u64)
-    }
-
-    /// The number of the cluster that made it, if that was in a fleet.
-    pub fn cluster(self) -> u8 {
-        (self.0 >> 8) as u8
-    }
-
-    /// True if the id has no more than its 80 bits.
-    pub fn is_well_formed(self) -> bool {
-        self.0 >> 80 == 0
-    }
-
-    /// Reads an id as [`fmt::Display`] writes it; lower case is accepted.
-    pub fn parse(text: &str) -> Option<MessageId> {
-        if text.len() != 16 {
-            return None;
-        }
-        text.bytes()
-            .try_fold(0u128, |number, byte| {
-                let digit = DIGITS.iter().position(|d| *d == byte.to_ascii_uppercase())?;
-                Some(number << 5 | digit as u128)
-            })
-            .map(MessageId)
-    }
-}
-
-impl fmt::Display for MessageId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text: [u8; 16] = std::array::from_fn(|n| DIGITS[(self.0 >> (75 - 5 * n)) as usize & 31]);
-        f.write_str(std::str::from_utf8(&text).expect("digits are ASCII"))
-    }
-}
-
-impl fmt::Debug for MessageId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
 
 /// The delivery state of a recipient.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
@@ -123,6 +60,8 @@ pub enum RecipientState {
     Quarantined,
     /// Deleted from the quarantine.
     Discarded,
+    /// Failed or expired, and kept until a server has taken its bounce.
+    Bouncing,
 }
 
 impl RecipientState {
@@ -130,7 +69,7 @@ impl RecipientState {
     /// settled is erased.
     pub fn is_settled(self) -> bool {
         match self {
-            RecipientState::Pending | RecipientState::Quarantined => false,
+            RecipientState::Pending | RecipientState::Quarantined | RecipientState::Bouncing => false,
             RecipientState::Delivered
             | RecipientState::Failed
             | RecipientState::Expired
@@ -254,7 +193,7 @@ tagged! {
         1001 prefix: Vec<u8>,
         /// The home and epoch of a message that is shared with a fleet. Only the state machine sets it.
         1002 custody: Option<Box<Custody>>,
-        /// In a fleet, the message that a DSN reports on. Only the state machine sets it.
+        /// The message that a DSN reports on. Only the state machine sets it.
         1003 notice_of: Option<MessageId>,
         /// Set for mail that a customer sends through us.
         1004 outgoing: Option<Box<Outgoing>>,
@@ -276,6 +215,14 @@ tagged! {
         1012 digests: Vec<u32>,
         /// Set for mail that was saved from a history that gave way.
         1013 origin: Option<Box<Origin>>,
+        /// The bounces that recipients await, or that have failed. Only the state machine sets it.
+        1014 bounces: BTreeMap<u16, Bounce>,
+        /// The message's age at each recipient's last rejection or retry. Only the state machine sets it.
+        1015 rejected_after_ms: BTreeMap<u16, u64>,
+        /// True for a bounce that the failed recipients await.
+        1016 is_awaited: bool,
+        /// True for a DSN to a client that may relay, which is therefore no backscatter.
+        1017 is_for_client: bool,
     }
 }
 
@@ -466,14 +413,19 @@ impl Envelope {
         self.extensions.tagged.rejections.get(&recipient).map_or(0, |it| it.count)
     }
 
-    /// True if the sender gets a delay DSN when this recipient is rejected and kept.
-    pub fn reports_rejection(&self, recipient: u16) -> bool {
-        let Extensions { tagged, submitter, delay_reported, .. } = &self.extensions;
-        let has_login = submitter.as_ref().is_some_and(|it| it.user.is_some());
-        self.sender.0.is_some()
-            && (tagged.is_sender_verified || tagged.is_submitted || has_login)
-            && self.dsn(recipient).notify.is_none_or(|it| it.delay)
-            && !delay_reported.contains(&recipient)
+    /// True if there is such a recipient, and it awaits its bounce.
+    pub fn is_bouncing(&self, recipient: u16) -> bool {
+        self.recipients.get(usize::from(recipient)).is_some_and(|it| it.state == RecipientState::Bouncing)
+    }
+
+    /// True if a rejected recipient's bounce has failed.
+    pub fn has_failed_bounce(&self, recipient: u16) -> bool {
+        self.extensions.tagged.bounces.get(&recipient) == Some(&Bounce::Failed)
+    }
+
+    /// True if there is a sender, and it wants to hear of this recipient's failure.
+    pub fn wants_bounce(&self, recipient: u16) -> bool {
+        self.sender.0.is_some() && self.dsn(recipient).wants_failure()
     }
 
     /// Returns the class under which the quarantine's lists show a recipient, if they do.
@@ -520,7 +472,8 @@ impl Envelope {
             | RecipientState::Expired
             | RecipientState::Removed
             | RecipientState::Quarantined
-            | RecipientState::Discarded => false,
+            | RecipientState::Discarded
+            | RecipientState::Bouncing => false,
         }
     }
 
@@ -538,6 +491,11 @@ impl Envelope {
     pub fn is_dsn(&self, recipient: u16) -> bool {
         let asked = self.extensions.recipients.get(&recipient).and_then(|asked| asked.notify);
         self.sender.0.is_none() && asked == Some(dsn_options::Notify::default())
+    }
+
+    /// True for a DSN that this service has written. Those of others have a submitter.
+    pub fn is_own_dsn(&self) -> bool {
+        self.is_dsn(0) && self.recipients[0].relay_allowed && self.extensions.submitter.is_none()
     }
 
     /// Returns the effective TLS requirement. A DSN does not insist on REQUIRETLS (RFC 8689 §5).
@@ -582,6 +540,12 @@ impl Message {
         ClusterTime(self.born().0.saturating_add(self.envelope.recovered_after_ms(recipient).unwrap_or(0)))
     }
 
+    /// Returns the time of a recipient's last rejection or retry, or else of the acceptance.
+    pub fn rejected_at(&self, recipient: u16) -> ClusterTime {
+        let after_ms = self.envelope.extensions.tagged.rejected_after_ms.get(&recipient);
+        ClusterTime(self.born().0.saturating_add(after_ms.copied().unwrap_or(0)))
+    }
+
     /// Counts a change that keepers must hear of.
     pub(super) fn count_change(&mut self) {
         if let Some(custody) = &mut self.envelope.extensions.tagged.custody {
@@ -589,7 +553,7 @@ impl Message {
         }
     }
 
-    /// Numbers of the recipients for which the message is kept: pending or quarantined.
+    /// Numbers of the recipients for which the message is kept: pending, quarantined or bouncing.
     pub fn unsettled(&self) -> impl Iterator<Item = u16> + '_ {
         let numbered = self.envelope.recipients.iter().enumerate();
         numbered.filter(|(_, r)| !r.state.is_settled()).map(|(n, _)| n as u16)
@@ -610,6 +574,11 @@ impl Message {
         self.envelope.extensions.tagged.rejections.keys().copied().filter(|n| self.envelope.is_rejected(*n))
     }
 
+    /// Numbers of the recipients that await their bounce.
+    pub fn bouncing(&self) -> impl Iterator<Item = u16> + '_ {
+        self.envelope.extensions.tagged.bounces.keys().copied().filter(|n| self.envelope.is_bouncing(*n))
+    }
+
     /// Numbers of the recipients that the quarantine's lists show.
     pub fn listed(&self) -> impl Iterator<Item = u16> + '_ {
         let judged = self.envelope.judgement().map_or(0, |it| it.recipients.len());
@@ -621,9 +590,9 @@ impl Message {
         self.envelope.judgement().is_some() && self.quarantined().next().is_some()
     }
 
-    /// True if nothing but the quarantine keeps the message.
-    pub fn is_only_quarantined(&self) -> bool {
-        self.has_quarantined() && self.pending().next().is_none()
+    /// True if nothing but the quarantine or a bounce keeps the message.
+    pub fn is_set_aside(&self) -> bool {
+        (self.has_quarantined() || self.bouncing().next().is_some()) && self.pending().next().is_none()
     }
 
     /// True if any recipient has been settled, recovered or rejected.
@@ -726,16 +695,5 @@ mod tests {
         ] {
             assert_eq!((wish(Some("a@b.example"), tls), wish(None, tls)), (of_mail, of_notice), "{tls:?}");
         }
-    }
-
-    #[test]
-    fn ids_sort_by_time_and_read_back() {
-        let a = MessageId::new(ClusterTime(1000), 3, 7, 65535);
-        let b = MessageId::new(ClusterTime(1001), 1, 0, 0);
-        assert!(a < b && a.to_string() < b.to_string());
-        assert_eq!((a.created_at(), MessageId::parse(&a.to_string())), (ClusterTime(1000), Some(a)));
-        assert!(a.to_string().bytes().all(|b| b.is_ascii_alphanumeric()) && a.to_string().len() == 16);
-        assert_eq!(MessageId::parse("short"), None);
-        assert_eq!(MessageId::parse("UUUUUUUUUUUUUUUU"), None, "U is no digit");
     }
 }

@@ -63,7 +63,7 @@ pub(crate) struct MessageTable {
     totals: Totals,
     backlog: Backlog,
     by_epoch: ByEpoch,
-    /// Waiting messages with a quarantined or rejected recipient. A start reads them despite stored counts.
+    /// Waiting messages with a quarantined, rejected or bouncing recipient. A start always reads them.
     mixed: BTreeSet<MessageId>,
     /// In memory and newer than any row.
     dirty: BTreeSet<MessageId>,
@@ -144,8 +144,8 @@ impl MessageTable {
     }
 
     fn count(&mut self, message: &Message) {
-        if message.has_quarantined() && !message.is_only_quarantined() || message.rejected().next().is_some()
-        {
+        let is_indexed = message.has_quarantined() || message.bouncing().next().is_some();
+        if is_indexed && !message.is_set_aside() || message.rejected().next().is_some() {
             self.mixed.insert(message.id);
         }
         self.totals.messages += 1;
@@ -257,7 +257,7 @@ impl MessageTable {
 
     /// The messages of the newest checkpoint. They are read only if its `counts` do not cover them.
     ///
-    /// `on_read` gets at least each one that has a quarantined or rejected recipient.
+    /// `on_read` gets at least each one that has a quarantined, rejected or bouncing recipient.
     pub(crate) fn load(
         rows: Option<Arc<dyn RowSource>>,
         counts: &[u8],

@@ -1,8 +1,10 @@
-//! Pure. The rejected recipients of one store, by domain. Each node derives it from its rows.
+//! Pure. The rejected or the bouncing recipients of one store, by domain. Each node derives it from its rows.
+//!
+//! Customers' outgoing mail is listed under `*`, because the recipient's domain has no say in it.
 
 use std::collections::BTreeMap;
 
-use super::message::Message;
+use super::message::{Envelope, Message};
 use super::quarantine::act::ItemId;
 use super::quarantine::index::{Usage, charge};
 
@@ -39,22 +41,74 @@ pub struct RejectedIndex {
     total: Usage,
 }
 
-/// Sorts the rejected recipients of `message` by domain. With `only`, other domains' lists are empty.
-fn by_domain(message: &Message, only: Option<usize>) -> BTreeMap<&str, Vec<u16>> {
+/// Sorts `numbers` of `message` by domain. With `only`, other domains' lists are empty.
+fn by_domain(
+    message: &Message,
+    numbers: impl Iterator<Item = u16>,
+    only: Option<usize>,
+) -> BTreeMap<&str, Vec<u16>> {
     let mut all = BTreeMap::<_, Vec<u16>>::new();
-    for number in message.rejected() {
-        let domain = message.envelope.recipients[usize::from(number)].address.domain();
+    for number in numbers {
         let is_wanted = only.is_none_or(|only| only == usize::from(number));
-        all.entry(domain).or_default().extend(is_wanted.then_some(number));
+        all.entry(name_of(&message.envelope, number)).or_default().extend(is_wanted.then_some(number));
     }
     all
 }
 
-impl RejectedIndex {
-    /// Lists the rejected recipients of `message`: all, or the `only` one.
+/// Returns the name under which a recipient is listed.
+pub fn name_of(envelope: &Envelope, recipient: u16) -> &str {
+    match envelope.outgoing() {
+        Some(_) => "*",
+        None => envelope.recipients[usize::from(recipient)].address.domain(),
+    }
+}
+
+/// The indexes of the recipients that are kept after a failure.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub(crate) struct Failures {
+    pub(crate) rejected: RejectedIndex,
+    pub(crate) bouncing: RejectedIndex,
+    /// Messages that nothing but a bounce keeps.
+    pub(crate) only_bouncing: u64,
+}
+
+impl Failures {
+    /// Lists the recipients of `message`: all, or the `only` one.
     pub(super) fn add(&mut self, message: &Message, only: Option<usize>) {
+        if !message.envelope.extensions.tagged.rejections.is_empty() {
+            self.rejected.add(message, by_domain(message, message.rejected(), only));
+            self.bouncing.add(message, by_domain(message, message.bouncing(), only));
+            self.only_bouncing += u64::from(message.is_set_aside() && !message.has_quarantined());
+        }
+    }
+
+    /// Undoes [`Failures::add`].
+    pub(super) fn remove(&mut self, message: &Message, only: Option<usize>) {
+        if !message.envelope.extensions.tagged.rejections.is_empty() {
+            self.rejected.remove(message, by_domain(message, message.rejected(), only));
+            self.bouncing.remove(message, by_domain(message, message.bouncing(), only));
+            self.only_bouncing -= u64::from(message.is_set_aside() && !message.has_quarantined());
+        }
+    }
+
+    /// Returns the number and size of both kinds: those of one domain, or all.
+    pub(super) fn usage(&self, domain: Option<&str>) -> Usage {
+        self.rejected.usage(domain) + self.bouncing.usage(domain)
+    }
+
+    /// Asserts that these are the indexes of `messages`, the whole store.
+    #[cfg(any(test, feature = "sim"))]
+    pub(super) fn check(&self, messages: &[Message]) {
+        let mut rebuilt = Failures::default();
+        messages.iter().for_each(|message| rebuilt.add(message, None));
+        assert_eq!(*self, rebuilt);
+    }
+}
+
+impl RejectedIndex {
+    fn add(&mut self, message: &Message, recipients: BTreeMap<&str, Vec<u16>>) {
         let bytes = charge(message.size, message.envelope.recipients.len());
-        for (name, numbers) in by_domain(message, only) {
+        for (name, numbers) in recipients {
             let domain = self.domains.entry(name.into()).or_default();
             domain.bytes += bytes;
             self.total = self.total + Usage { items: numbers.len() as u64, bytes };
@@ -65,10 +119,9 @@ impl RejectedIndex {
         }
     }
 
-    /// Undoes [`RejectedIndex::add`].
-    pub(super) fn remove(&mut self, message: &Message, only: Option<usize>) {
+    fn remove(&mut self, message: &Message, recipients: BTreeMap<&str, Vec<u16>>) {
         let bytes = charge(message.size, message.envelope.recipients.len());
-        for (name, numbers) in by_domain(message, only) {
+        for (name, numbers) in recipients {
             let Some(domain) = self.domains.get_mut(name) else { continue };
             domain.bytes -= bytes;
             self.total.bytes -= bytes;
@@ -95,13 +148,5 @@ impl RejectedIndex {
     /// Returns the number and size of one domain's, or of all.
     pub fn usage(&self, domain: Option<&str>) -> Usage {
         domain.map_or(self.total, |name| self.of(name).map(DomainRejections::usage).unwrap_or_default())
-    }
-
-    /// Asserts that the index is that of `messages`, the whole store.
-    #[cfg(any(test, feature = "sim"))]
-    pub(super) fn check(&self, messages: &[Message]) {
-        let mut rebuilt = RejectedIndex::default();
-        messages.iter().for_each(|message| rebuilt.add(message, None));
-        assert_eq!(*self, rebuilt);
     }
 }

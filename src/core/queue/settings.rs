@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::keeping::Keeping;
 use super::named_setting::{NamedSetting, NamedValues, quoted, settings};
 use super::quarantine::options::{Days, IfAway, Profile, QuarantineAt, RefuseAt, UsuallyOn, VirusAction};
 use super::quarantine::protection::{BannedExtensions, Treatment};
@@ -18,6 +19,8 @@ use super::tls_partners::TlsPartners;
 pub const FILTER_TAG: Tag = Tag(16);
 /// The last tag of the settings that [`DomainSettings::with_protection`] changes, or that came with them.
 pub const PROTECTION_TAG: Tag = Tag(32);
+/// The tag of an envelope's `bounces`. Members that know it also know those up to 1017, and keep by default.
+pub const BOUNCES_TAG: Tag = Tag(1014);
 /// The tag of `tls_partners`.
 pub const PARTNERS_TAG: Tag = Tag(35);
 
@@ -46,9 +49,9 @@ settings! {
         /// The character that begins a subaddress. Mail to a subaddress is accepted if the mailbox
         /// before that character is listed. Choose what the domain's mail server uses.
         10 subaddress_delimiter: Delimiter => Some("Subaddress delimiter"),
-        /// Lets mail wait while the hosts refuse even addresses that they took before, instead of
-        /// returning it. The domains that the panel manages always have that.
-        11 wait_if_refused: bool => None,
+        /// Lets mail wait while the hosts refuse even addresses that they took before, and doubts
+        /// their "unknown user" until they take other mail. The panel's domains always wait.
+        11 wait_if_refused: Keeping => None,
         /// The IP versions by which the hosts are reached. With auto, the configuration file decides.
         12 address_family: AddressFamily => None,
         /// Presents the configured client certificate to the hosts. Needs named hosts and
@@ -104,7 +107,7 @@ settings! {
         32 protect_own_domains: bool => None,
         /// Keeps the mail that the domain's server rejects, except for unknown recipients, until
         /// somebody has it delivered again. It is returned at the end of its lifetime.
-        33 keep_rejected: bool => Some("Keep rejected mail"),
+        33 keep_rejected: Keeping => Some("Keep rejected mail"),
         /// Lets the domain's own people read its waiting mail in the panel. Nobody else can.
         34 read_waiting: bool => Some("Read waiting mail"),
         /// The domains whose mail is always encrypted, with their subdomains. Their plaintext is deferred,
@@ -192,7 +195,15 @@ impl DomainSettings {
     /// Returns their tags, which all members must know. Feature levels cover the other fields.
     pub fn required_tags(&self) -> Tags {
         let of_variant = (self.dmarc == DmarcAction::Quarantine).then_some(FILTER_TAG);
-        self.changed().map(|setting| setting.tag).chain(of_variant).collect()
+        // Earlier versions would drop a stored `false`, which was their default.
+        let of_refusal =
+            (!self.keep_rejected.is_on() || !self.wait_if_refused.is_on()).then_some(BOUNCES_TAG);
+        self.changed().map(|setting| setting.tag).chain(of_variant).chain(of_refusal).collect()
+    }
+
+    /// True if the route called `name` keeps rejected mail. Under `*`, an MX is a stranger's server.
+    pub fn keeps_rejected(&self, name: &str) -> bool {
+        self.keep_rejected.0.unwrap_or(name != "*" || !self.hosts.is_empty())
     }
 
     /// True if a setting that only the filter reads differs from `before`, and from its default.

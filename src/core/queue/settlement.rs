@@ -3,7 +3,7 @@
 use bincode::{Decode, Encode};
 
 use super::message::{Envelope, MessageId, RecipientState};
-use super::rejections::{Rejection, RejectionState};
+use super::rejections::RejectionState;
 
 /// Result of a delivery attempt for one recipient.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -47,33 +47,26 @@ pub struct Dsn {
     pub envelope: Envelope,
 }
 
+/// Longest reply that is kept for a recipient. With one for each, a message still fits into its row.
+pub const REPLY_BYTES_MAX: usize = 500;
+
 impl RecipientOutcome {
-    /// True if the sender wants a DSN for this outcome. `envelope` is the state before it applies.
-    pub(super) fn is_reported(&self, envelope: &Envelope) -> bool {
-        let dsn = envelope.dsn(self.recipient);
-        match self.status {
-            DeliveryStatus::Failed | DeliveryStatus::Expired => dsn.wants_failure(),
-            DeliveryStatus::Delivered => dsn.wants_success(),
-            DeliveryStatus::Delayed => !envelope.extensions.delay_reported.contains(&self.recipient),
-            DeliveryStatus::Kept => envelope.reports_rejection(self.recipient),
-            DeliveryStatus::Deferred | DeliveryStatus::Removed => false,
-        }
+    /// True if the recipient has failed or expired.
+    pub(super) fn is_failure(&self) -> bool {
+        matches!(self.status, DeliveryStatus::Failed | DeliveryStatus::Expired)
     }
 
     /// True if the outcome still counts. Results may be repeated, or come late from a deposed leader.
     pub(super) fn applies_to(&self, envelope: &Envelope) -> bool {
         let is_open = matches!(self.status, DeliveryStatus::Deferred | DeliveryStatus::Kept);
         envelope.is_pending(self.recipient) && !(is_open && envelope.is_rejected(self.recipient))
+            || self.status == DeliveryStatus::Removed && envelope.is_bouncing(self.recipient)
     }
 
     /// Records the outcome for its recipient, to which it must apply.
     pub(super) fn apply_to(self, envelope: &mut Envelope) {
         if self.status == DeliveryStatus::Kept {
-            if envelope.reports_rejection(self.recipient) {
-                envelope.extensions.delay_reported.insert(self.recipient);
-            }
-            let rejection = envelope.extensions.tagged.rejections.entry(self.recipient).or_default();
-            *rejection = Rejection { count: rejection.count.saturating_add(1), state: RejectionState::Kept };
+            count_rejection(envelope, self.recipient);
         }
         let recipient = &mut envelope.recipients[self.recipient as usize];
         match self.status {
@@ -82,11 +75,15 @@ impl RecipientOutcome {
             DeliveryStatus::Expired => recipient.state = RecipientState::Expired,
             DeliveryStatus::Removed => recipient.state = RecipientState::Removed,
             DeliveryStatus::Deferred | DeliveryStatus::Kept => recipient.attempts += 1,
-            DeliveryStatus::Delayed => {
-                envelope.extensions.delay_reported.insert(self.recipient);
-                return;
-            }
+            DeliveryStatus::Delayed => return,
         }
         recipient.last_reply = self.reply;
     }
+}
+
+/// Notes a further rejection. That outdates any earlier decision of a person.
+pub(super) fn count_rejection(envelope: &mut Envelope, recipient: u16) {
+    let rejection = envelope.extensions.tagged.rejections.entry(recipient).or_default();
+    rejection.count = rejection.count.saturating_add(1);
+    rejection.state = RejectionState::Kept;
 }

@@ -144,8 +144,9 @@ impl Queue {
 
     /// The counters of accepted and settled messages; `None` below [`feature_level::LEDGER`].
     pub fn ledger(&self) -> Option<Ledger> {
-        let quarantined = (self.own_count() - self.totals().messages) as u64;
-        self.tables.ledger.map(|ledger| Ledger { quarantined, ..ledger })
+        let bouncing = self.messages.failures().only_bouncing;
+        let quarantined = (self.own_count() - self.totals().messages) as u64 - bouncing;
+        self.tables.ledger.map(|ledger| Ledger { quarantined, bounced: ledger.bounced + bouncing, ..ledger })
     }
 
     /// Number of messages in this node's memory; the others are read on demand.
@@ -279,12 +280,12 @@ impl Queue {
 
     /// Returns the own recipients that their server has rejected. The backlog lacks them.
     pub fn rejected(&self) -> &RejectedIndex {
-        self.messages.rejected()
+        &self.messages.failures().rejected
     }
 
-    /// Returns the size of one domain's rejected mail in this cell, or of all.
+    /// Returns the size of one domain's rejected and bouncing mail in this cell, or of all.
     pub fn rejected_usage(&self, domain: Option<&str>) -> Usage {
-        self.rejected().usage(domain) + self.copies.rejected().usage(domain)
+        self.messages.failures().usage(domain) + self.copies.failures().usage(domain)
     }
 
     /// Counts a domain's pending recipients, rejected or not; `None` if some may be uncounted.
@@ -366,7 +367,7 @@ impl Queue {
 
     /// Announces a new message, unless nothing of it is to be delivered.
     pub(crate) fn announce_added(&mut self, message: &Message) {
-        if !message.is_only_quarantined() {
+        if !message.is_set_aside() {
             self.announce(Change::Added(message.id));
         }
     }

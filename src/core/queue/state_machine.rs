@@ -24,7 +24,6 @@ use super::origin::Origin;
 use super::pieces::{PieceRef, Pieces};
 use super::record_change::{ListWrite, RecordsCommand, RouteWrite};
 use super::restore_step::RestoreStep;
-use super::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
 use super::shared_settings::effects::Journalled;
 use super::state::Queue;
 use super::tables::RowTables;
@@ -43,7 +42,12 @@ const ERASING_MAX: usize = 1 << 18;
 
 impl Queue {
     /// Queues the message of entry `at`. `news` tells the leader who copies it to the keepers.
-    fn insert(&mut self, at: LogPosition, mut message: Message, news: fn(MessageId) -> FleetChange) {
+    pub(super) fn insert(
+        &mut self,
+        at: LogPosition,
+        mut message: Message,
+        news: fn(MessageId) -> FleetChange,
+    ) {
         let id = message.id;
         debug_assert!(!message.bodies.is_empty(), "a message has content");
         debug_assert!(message.bodies.iter().all(|body| *body <= at.index), "its content is committed");
@@ -61,18 +65,24 @@ impl Queue {
         self.announce_added(&message);
     }
 
-    /// Erases a changed message if nobody is pending or quarantined. Otherwise its keepers hear of it.
-    pub(super) fn finish_or_share(&mut self, message: &Message, erase: &mut Vec<LogIndex>) {
+    /// Erases a changed message if all its recipients are settled. Otherwise its keepers hear of it.
+    pub(super) fn finish_or_share(
+        &mut self,
+        message: &Message,
+        erase: &mut Vec<LogIndex>,
+    ) -> Result<(), ReadError> {
         if message.unsettled().next().is_none() {
             self.remove_finished(message, erase);
             // A proposal that is repeated late must hear `Accepted`, and must not be queued again.
             self.note_settled(message);
-            return self.announce(Change::Removed(message.id));
+            self.announce(Change::Removed(message.id));
+            return self.follow_bounce(message, erase);
         }
         self.fleet_notes.push(FleetChange::PartlySettled(message.id));
-        if message.is_only_quarantined() {
-            self.announce(Change::OnlyQuarantined(message.id));
+        if message.is_set_aside() {
+            self.announce(Change::SetAside(message.id));
         }
+        Ok(())
     }
 
     /// Removes a message and adds its bodies to `erase`.
@@ -252,61 +262,6 @@ impl Queue {
         }
         self.tables.recent_ids.insert(id, Departure::WITHDRAWN);
         Ok(CommandResult::Withdrawn)
-    }
-
-    /// Applies delivery results. The DSN is in the same entry, so that no crash can part it from its cause.
-    fn settle(
-        &mut self,
-        at: LogPosition,
-        outcomes: Vec<RecipientOutcome>,
-        dsn: Option<Dsn>,
-        body_bytes: u32,
-        erase: &mut Vec<LogIndex>,
-    ) -> Result<CommandResult, ReadError> {
-        let mut reported = None;
-        for outcome in outcomes {
-            let number = outcome.recipient as usize;
-            let Some(message) = self.messages.get(outcome.id)? else { continue };
-            // A recipient settles once.
-            if !outcome.applies_to(&message.envelope) {
-                continue;
-            }
-            reported = reported.or(outcome.is_reported(&message.envelope).then_some(message.id));
-            if let Some(outgoing) =
-                message.envelope.outgoing().filter(|_| outcome.status == DeliveryStatus::Failed)
-            {
-                self.row_tables.sending.count_rejected(self.tables.now, outgoing);
-            }
-            let is_news = outcome.status != DeliveryStatus::Deferred;
-            let message = self.messages.change(message, number, |message| {
-                if is_news {
-                    message.count_change();
-                }
-                outcome.apply_to(&mut message.envelope);
-            });
-            self.row_tables.traffic.count_outcome(
-                &self.tables,
-                &self.row_tables.routes,
-                &message.envelope,
-                number,
-            );
-            if is_news {
-                self.finish_or_share(&message, erase);
-            }
-        }
-        match dsn {
-            // Queued exactly if this entry applied a reportable outcome: never lost, never doubled.
-            Some(Dsn { id, mut envelope }) if reported.is_some() && !self.has_row(id) => {
-                envelope.extensions.tagged.notice_of = reported.filter(|_| self.fleet().is_some());
-                self.note_owners(&mut envelope);
-                let size = body_bytes.into();
-                let accepted = (at.term.0, at.index);
-                let bodies = vec![at.index];
-                self.insert(at, Message { id, envelope, size, accepted, bodies }, FleetChange::Changed);
-            }
-            _ => erase.push(at.index),
-        }
-        Ok(CommandResult::Done)
     }
 
     /// True if the route's last change is `expected`, with 0 for no route, or nothing is expected.

@@ -14,6 +14,7 @@ use holdfast_core::queue::pieces::PieceRef;
 use holdfast_core::queue::tables::forks::ForkReport;
 use holdfast_core::queue::{Command, Message, MessageId};
 use holdfast_events::mail_event::MailEvent;
+use holdfast_tenancy::tls_partner;
 
 use super::Merge;
 use super::lost_changes::has_lost_route;
@@ -57,7 +58,10 @@ fn find(survivor: &Survivor, shared: LogIndex) -> anyhow::Result<Found> {
 fn saved_envelope(message: &Message, digests: Vec<u32>) -> Envelope {
     let mut envelope = message.envelope.clone();
     envelope.extensions.hold.iter_mut().for_each(|hold| hold.released_at = None);
+    // Its bounce is saved under another id.
+    message.bouncing().for_each(|recipient| envelope.bounce_again(recipient));
     let tagged = &mut envelope.extensions.tagged;
+    tagged.rejected_after_ms.clear();
     tagged.origin = Some(Origin::of(message).into());
     tagged.digests = digests;
     tagged.custody = None;
@@ -105,13 +109,20 @@ impl Merge {
         Ok(doubled)
     }
 
-    /// Holds the recipients whose route has lost a change. Returns true if there are any.
+    /// Holds the recipients whose route or TLS partner was lost. Returns true if there are any.
     fn hold_lost_routes(&self, survivor: &Survivor, shared: Shared, envelope: &mut Envelope) -> bool {
         let queue = self.intake.queue();
+        let is_lost = |domain: &str| has_lost_route(&survivor.queue, &queue, domain, shared);
         let is_at_risk = |number: &u16| {
-            let domain = envelope.recipients[usize::from(*number)].address.domain();
-            let is_due = envelope.is_pending(*number) && !envelope.is_on_hold(*number);
-            is_due && has_lost_route(&survivor.queue, &queue, domain, shared)
+            let to = &envelope.recipients[usize::from(*number)];
+            let domain = to.address.domain();
+            let is_partner =
+                |it| tls_partner::of_outgoing(it, &envelope.sender, envelope.outgoing(), domain).is_some();
+            let has_lost_partner = to.relay_allowed && is_partner(&survivor.queue) && !is_partner(&queue);
+            // A customer's outgoing mail follows `*`, whatever route its domain has.
+            let is_lost =
+                has_lost_partner || is_lost(domain) || envelope.outgoing().is_some() && is_lost("*");
+            envelope.is_pending(*number) && !envelope.is_on_hold(*number) && is_lost
         };
         let held = Vec::from_iter((0..envelope.recipients.len() as u16).filter(is_at_risk));
         for number in &held {

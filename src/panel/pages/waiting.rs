@@ -43,7 +43,7 @@ pub(super) fn deliver_again_button(cx: &Context, mail: &DomainStatus) -> Markup 
 pub(super) fn offer_to_keep(cx: &Context, domain: &DomainInfo, version: &Version) -> Markup {
     let settings = &domain.settings.0;
     let is_offered = domain.has_relay
-        && !settings.keep_rejected
+        && !settings.keep_rejected.is_on()
         && settings.alias_of.is_none()
         && may(cx, Permission::DomainChange);
     let fields = html! {

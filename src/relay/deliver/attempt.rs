@@ -39,6 +39,11 @@ impl AttemptResult {
         self.status == DeliveryStatus::Deferred
     }
 
+    /// True if the recipient has failed or expired.
+    pub(crate) fn is_failure(&self) -> bool {
+        matches!(self.status, DeliveryStatus::Failed | DeliveryStatus::Expired)
+    }
+
     /// True if a host's reply rejected the recipient permanently.
     pub(crate) fn is_rejected_by_host(&self) -> bool {
         matches!(self.status, DeliveryStatus::Failed | DeliveryStatus::Kept)
@@ -104,6 +109,8 @@ pub(crate) struct RespondingHost {
     pub(crate) retry_with_tls: bool,
     /// True if the host takes no mail now, which says nothing about this message.
     pub(crate) reports_system_failure: bool,
+    /// The rejected recipients for whose domain it takes other mail.
+    pub(crate) confirmed: Vec<u16>,
 }
 
 /// The recipients of an attempt, sorted by their next step.

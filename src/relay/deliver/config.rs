@@ -88,6 +88,8 @@ pub struct DeliverySettings {
     pub public_addresses: Vec<std::net::IpAddr>,
     /// The postmaster's address, also the contact in TLS reports.
     pub postmaster: String,
+    /// The setting `[queue] postmaster_notice`.
+    pub postmaster_notice_ms: u64,
     /// The setting `[quarantine] max_bytes`, which bounds the rejected mail too.
     pub rejected_bytes_max: u64,
     /// The setting `[storage] reserve_bytes`.

@@ -190,6 +190,14 @@ pub struct Diagnostic {
     pub text: String,
 }
 
+/// Follows the name of a host that has refused our login, and precedes its reply.
+pub(crate) const LOGIN_REFUSED: &str = "does not let us in";
+
+/// Returns a reason as senders may see it. The reply to a login can name the account.
+pub(crate) fn for_senders(why: &str) -> &str {
+    why.find(LOGIN_REFUSED).map_or(why, |at| &why[..at + LOGIN_REFUSED.len()])
+}
+
 impl Diagnostic {
     pub(crate) fn of_reply(reply: &ReceivedReply) -> Self {
         Self { code: DiagnosticCode::Reply(reply.code), text: reply.one_line() }

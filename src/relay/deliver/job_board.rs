@@ -350,7 +350,7 @@ impl JobBoard {
                         self.dsns.forget(id);
                         removed.add(&MailEvent::Removed { id });
                     }
-                    Change::Ceded(id) | Change::OnlyQuarantined(id) => {
+                    Change::Ceded(id) | Change::SetAside(id) => {
                         lock(&self.held).remove(id);
                         self.dsns.forget(id);
                     }

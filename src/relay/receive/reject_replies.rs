@@ -77,9 +77,10 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
             &format!("<{}>: The mailbox cannot be verified now, try again later", address_for_log(mailbox)),
         ),
         RejectReason::FilterAway => filter_away(),
-        // Cause: A disk, the queue or the memory for incoming mail is full, or the rest of the
-        // queue is reserved for clients that may relay. Remedy: Run `holdfast status`. Free disk
-        // space (disks.md), or raise `[queue] messages_max` or `[smtp] receive_memory`.
+        // Cause: A disk, the queue or the memory for incoming mail is full, the rest of the
+        // queue is reserved for clients that may relay, or too much of their mail is rejected.
+        // Remedy: Run `holdfast status`. Free disk space (disks.md), retry or remove the rejected
+        // mail, or raise `[queue] messages_max` or `[smtp] receive_memory`.
         RejectReason::Full => Reply::new(452, "4.3.1", "Error: no room, try again later"),
         // Cause: For all recipients: the node is behind or has had no quorum since its start, or the
         // cluster has never had a route. For unknown recipients only: the node's settings may be

@@ -1,5 +1,5 @@
 //! Customers' servers: they accept, defer or reject mail, answer late, or disconnect after the
-//! final dot. One of them receives the senders' DSNs.
+//! final dot. One of them receives the senders' DSNs, and refuses some.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -189,6 +189,10 @@ async fn conclude(
     let choice = if lock(ledger).is_calm() { 99 } else { chance.below(100) };
     if choice < 4 {
         return say(c, "451 4.3.0 not now").await.map(|()| None);
+    }
+    // A broken filter refuses mail, and the senders' server refuses bounces.
+    if choice == 11 && !is_notice || is_notice && lock(ledger).refuses_bounce(octets) {
+        return say(c, "554 5.6.0 filter failed").await.map(|()| None);
     }
     if choice < 8 {
         sleep(chance.ms(100, 5000)).await;

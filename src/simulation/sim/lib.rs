@@ -4,7 +4,8 @@
 //! | files | job |
 //! | --- | --- |
 //! | `host`, `world`, `chance` | machines, network, time and randomness |
-//! | `relay`, `clients`, `customers`, `record_writers`, `submitters`, `judged_mail`, `services`, `sites` | the processes and their addresses |
+//! | `relay`, `clients`, `customers`, `services`, `sites` | the processes and their addresses |
+//! | `record_writers`, `submitters`, `judged_mail`, `operator` | those who act on a node |
 //! | `nemesis`, `hold`, `restores` | random faults; faults at a chosen moment; disks that go back in time |
 //! | `mail`, `watch`, `succession`, `judge` | the evidence and its checks |
 //! | `fleet`, `datacenters` | three clusters under the faults of datacenters; their evidence |
@@ -28,6 +29,7 @@ pub mod judged_mail;
 pub mod mail;
 pub mod matrix;
 pub mod nemesis;
+pub mod operator;
 pub mod record_writers;
 pub mod relay;
 pub mod restores;

@@ -143,6 +143,8 @@ pub struct Ledger {
     pub repeated: BTreeMap<u64, BTreeSet<u64>>,
     /// By message and recipient: the id of the notice that told of it.
     notices: BTreeMap<(u64, String), String>,
+    /// By message: the id of the bounce that its sender's server refuses.
+    refused_bounces: BTreeMap<u64, String>,
     /// What must never be.
     pub wrong: Vec<String>,
     /// Recipients in hand-offs whose reply was withheld on purpose: each may cost a repetition.
@@ -182,6 +184,7 @@ impl Ledger {
             last_peer: BTreeMap::new(),
             repeated: BTreeMap::new(),
             notices: BTreeMap::new(),
+            refused_bounces: BTreeMap::new(),
             wrong: Vec::new(),
             ambiguous: 0,
             is_over: false,
@@ -303,6 +306,14 @@ impl Ledger {
         }
     }
 
+    /// True if the senders' server refuses this notice, as it does the first bounce of every third message.
+    pub fn refuses_bounce(&mut self, octets: &[u8]) -> bool {
+        let text = String::from_utf8_lossy(octets);
+        let number = number_of(octets).filter(|it| it.is_multiple_of(3) && is_bounce(&text));
+        let id = message_id(&text);
+        number.is_some_and(|number| *self.refused_bounces.entry(number).or_insert(id.clone()) == id)
+    }
+
     /// A notice has come back to the sender of message `number`.
     pub fn noticed(&mut self, number: u64, octets: &[u8]) {
         let text = String::from_utf8_lossy(octets);
@@ -315,8 +326,10 @@ impl Ledger {
         if about.is_empty() {
             self.wrong.push(format!("what came to the sender of message {number} is no notice"));
         }
-        let own =
-            text.lines().find_map(|line| line.strip_prefix("Message-ID: ")).unwrap_or("none").to_string();
+        if !is_bounce(&text) {
+            return;
+        }
+        let own = message_id(&text);
         for recipient in about {
             match mail.noticed.get_mut(recipient) {
                 Some(count) if is_refused(recipient) || self.hold.has_refused(number) => *count += 1,
@@ -333,6 +346,14 @@ impl Ledger {
             }
         }
     }
+}
+
+fn is_bounce(notice: &str) -> bool {
+    notice.contains("\r\nAction: failed\r\n")
+}
+
+fn message_id(text: &str) -> String {
+    text.lines().find_map(|line| line.strip_prefix("Message-ID: ")).unwrap_or("none").into()
 }
 
 /// The message that these octets carry.

@@ -82,11 +82,17 @@ impl Report {
             let zone = DomainFilter::load(view, &quarantine_owner_of(claim))?.digest_zone;
             Ok(Zone::named(&zone).unwrap_or_default().format(at, DAY_FORMAT))
         };
-        let expires_on = expires_at.map(day).transpose();
+        let expires_on = expires_at.map(day).transpose()?;
+        Ok(Report { expires_on, ..Report::of_route(&claim.name, status) })
+    }
+
+    /// Describes the route `name`. Its day of expiry is in UTC.
+    pub(super) fn of_route(name: &str, status: DomainStatus) -> Report {
+        let (_, expires_at) = status.kept();
+        let expires_on = expires_at.map(|at| Zone::default().format(at, DAY_FORMAT));
         let DomainStatus { state, detail, remedy, reply, waiting, rejected, .. } = status;
-        let domain = claim.name.clone();
-        expires_on.map(|expires_on| Report {
-            domain,
+        Report {
+            domain: name.into(),
             state,
             detail,
             remedy,
@@ -95,16 +101,58 @@ impl Report {
             rejected,
             expires_at,
             expires_on,
-        })
+        }
     }
 }
 
-/// Something that a customer's contacts are told.
+/// The one for whom a notice is worded.
+#[derive(Clone, Copy)]
+pub(super) enum Reader<'a> {
+    /// A customer's contact, with the link to that customer's pages, and the panel's own.
+    Contact { base: &'a str, url: &'a str },
+    /// The postmaster, who has the command line.
+    Postmaster,
+}
+
+impl Reader<'_> {
+    /// Returns the line with the link to a domain's `page`, if the reader has pages.
+    fn link(self, domain: &str, page: &str) -> String {
+        match self {
+            Reader::Contact { base, .. } => format!("{base}/domains/{domain}/{page}\n"),
+            Reader::Postmaster => String::new(),
+        }
+    }
+
+    /// Returns the last lines of a notice about `reports`: where to find the others, or what to run.
+    fn closing(self, reports: &[Report]) -> String {
+        let has = |count: fn(&Report) -> u64| reports.iter().any(|it| count(it) > 0);
+        match self {
+            Reader::Contact { base, .. } if reports.len() > DOMAINS_MAX => {
+                format!("\nAll your domains:\n{base}/domains\n")
+            }
+            Reader::Contact { .. } => String::new(),
+            Reader::Postmaster => {
+                let waiting =
+                    has(|it| it.waiting).then_some("\nTo see what waits, and why:\n  holdfast queue shape\n");
+                let rejected = has(|it| it.rejected).then_some(
+                    "\nTo see the rejected mail with its replies:\n  holdfast queue list --state rejected\n\n\
+                     To deliver it once the cause is repaired:\n  holdfast queue retry --state rejected\n\n\
+                     To return it now:\n  holdfast queue bounce --state rejected\n",
+                );
+                waiting.into_iter().chain(rejected).collect()
+            }
+        }
+    }
+}
+
+/// Something that a customer's contacts, or the postmaster, are told.
 pub enum Notice {
     /// News of an outage that began at this time.
     Outage(News, Timestamp, Vec<Report>),
     /// Servers that take other mail have rejected some, and we keep it.
     Rejected(Vec<Report>),
+    /// The operator's routes have so many recipients in quarantine.
+    Quarantined(Vec<(String, u64)>),
     /// The domain of this name has gone to another customer.
     DomainWithdrawn(String),
     /// We will deliver from further addresses.
@@ -125,6 +173,7 @@ impl Notice {
             Notice::Outage(News::Expiring, ..) => "outage.expiring",
             Notice::Outage(News::Ended, ..) => "outage.ended",
             Notice::Rejected(_) => "mail.rejected",
+            Notice::Quarantined(_) => "mail.quarantined",
             Notice::DomainWithdrawn(_) => "domain.withdrawn",
             Notice::Planned(_) => "addresses.planned",
             Notice::Suspension(true) => "account.suspended",
@@ -134,11 +183,15 @@ impl Notice {
         }
     }
 
-    fn subject(&self) -> String {
+    pub(super) fn subject(&self) -> String {
         let (news, reports) = match self {
             Notice::Outage(news, _, reports) => (news, reports),
             Notice::Rejected(reports) => {
                 return format!("Your server has rejected mail for {}", domain_names(reports));
+            }
+            Notice::Quarantined(counts) => {
+                let count = counts.iter().map(|(_, count)| count).sum();
+                return format!("Quarantine: {}", counted(thousands(count), "message"));
             }
             Notice::DomainWithdrawn(name) => return format!("{} is no longer your domain", readable(name)),
             Notice::Planned(_) => return "We will deliver from new addresses".into(),
@@ -162,10 +215,12 @@ impl Notice {
         }
     }
 
-    fn text(&self, base: &str, site: &Site) -> String {
+    pub(super) fn text(&self, reader: Reader<'_>) -> String {
+        let url = if let Reader::Contact { url, .. } = reader { url } else { "" };
         match self {
-            Notice::Outage(news, since, reports) => outage_text(*news, *since, reports, base),
-            Notice::Rejected(reports) => rejected_text(reports, base),
+            Notice::Outage(news, since, reports) => outage_text(*news, *since, reports, reader),
+            Notice::Rejected(reports) => rejected_text(reports, reader),
+            Notice::Quarantined(counts) => quarantine_text(counts),
             Notice::DomainWithdrawn(name) => format!(
                 "Our staff have assigned {} to another customer. We no longer deliver its mail for you, and mail \
                  that was waiting for you will be returned to its senders. You can still read its quarantine.\n\n\
@@ -180,13 +235,12 @@ impl Notice {
                     "We will also deliver your mail from these addresses:\n\n{}\nIf your server or firewall takes mail \
                      only from our addresses, add them before that day.\n\nAll our addresses:\n{}/addresses\n",
                     String::from_iter(lines),
-                    site.url
+                    url
                 )
             }
             Notice::Directory(_, path) => format!(
                 "Your recipient list no longer follows this directory in full. Mail to listed addresses still \
-                 arrives. The reason is here:\n\n{}{path}\n",
-                site.url
+                 arrives. The reason is here:\n\n{url}{path}\n"
             ),
             Notice::Suspension(true) => format!("{SUSPENDED}\n"),
             Notice::Suspension(false) => "We accept your incoming and outgoing mail again.\n".into(),
@@ -210,7 +264,7 @@ impl Notice {
             Notice::Directory(_, path) => Some(format!("directory-{}", &secret::hash(path)[..16])),
             Notice::Planned(_) => Some("addresses".to_owned()),
             Notice::Suspension(_) => Some("suspension".into()),
-            Notice::Outage(..) | Notice::Test => None,
+            Notice::Outage(..) | Notice::Quarantined(_) | Notice::Test => None,
         };
         self.send_about(tx, (customer, contacts), site, topic.as_deref())
     }
@@ -226,13 +280,14 @@ impl Notice {
         let Customer { id, name, .. } = customer;
         let subject = self.subject();
         let base = format!("{}/customers/{id}", site.url);
-        let text = self.text(&base, site);
+        let text = self.text(Reader::Contact { base: &base, url: &site.url });
         let mut pending = Pending {
             subject: subject.clone(),
             text: text.clone(),
             contacts_url: format!("{base}/notices"),
             lost_domain: if let Notice::DomainWithdrawn(name) = self { Some(name.clone()) } else { None },
             made_at: tx.now(),
+            names_rejected: matches!(self, Notice::Outage(.., all) | Notice::Rejected(all) if all.iter().any(|it| it.rejected > 0)),
             sent: BTreeMap::new(),
         };
         let own = pending.readers(tx, customer, contacts)?;
@@ -285,14 +340,23 @@ impl Notice {
             Notice::DomainWithdrawn(name) => data["domain"] = json!(name),
             Notice::Planned(planned) => data["addresses"] = json!(planned),
             Notice::Directory(_, path) => data["url"] = json!(format!("{}{path}", site.url)),
-            Notice::Rejected(_) | Notice::Suspension(_) | Notice::Test => {}
+            Notice::Rejected(_) | Notice::Quarantined(_) | Notice::Suspension(_) | Notice::Test => {}
         }
         data
     }
 }
 
+/// Words the name of a domain or a route.
+fn name_in_words(name: &str) -> String {
+    match name.strip_prefix('.') {
+        _ if name == "*" => "outside domains".into(),
+        Some(parent) => format!("the subdomains of {}", readable(parent)),
+        None => readable(name).to_string(),
+    }
+}
+
 fn domain_names(reports: &[Report]) -> String {
-    let mut names = reports.first().map(|first| readable(&first.domain)).unwrap_or_default().to_string();
+    let mut names = reports.first().map(|first| name_in_words(&first.domain)).unwrap_or_default();
     names.extend((reports.len() > 1).then(|| format!(" and {}", counted(reports.len() - 1, "other domain"))));
     names
 }
@@ -307,17 +371,36 @@ fn opening(reports: &[Report]) -> String {
     }
 }
 
-fn rejected_text(reports: &[Report], base: &str) -> String {
+fn rejected_text(reports: &[Report], reader: Reader<'_>) -> String {
     let mut text = opening(reports)
-        + "Your mail server has rejected this mail, and we have kept it. See what the server said, and then have \
-           the mail delivered again or returned. If you do nothing, it goes back to its senders.\n";
+        + match reader {
+            Reader::Contact { .. } => {
+                "Your mail server has rejected this mail, and we have kept it. See what the server said, and then \
+                 have the mail delivered again or returned. If you do nothing, it goes back to its senders.\n"
+            }
+            Reader::Postmaster => {
+                "A server has rejected this mail, or it has failed and its bounce did not arrive. If you do \
+                 nothing, it goes back to its senders if that is possible, and is erased.\n"
+            }
+        };
     for Report { domain, rejected, .. } in reports.iter().take(DOMAINS_MAX) {
         let count = counted(thousands(*rejected), "message");
-        writeln!(text, "\n{}: {count}\n{base}/domains/{domain}/queue", readable(domain))
+        write!(text, "\n{}: {count}\n{}", name_in_words(domain), reader.link(domain, "queue"))
             .expect("a String takes text");
     }
-    text.extend((reports.len() > DOMAINS_MAX).then(|| format!("\nAll your domains:\n{base}/domains\n")));
-    text
+    text + &reader.closing(reports)
+}
+
+fn quarantine_text(counts: &[(String, u64)]) -> String {
+    let line = |(name, count): &(String, u64)| {
+        format!("{}: {}\n", name_in_words(name), counted(thousands(*count), "message"))
+    };
+    format!(
+        "The filter has quarantined this mail, and nobody else is told of it. It is erased at the end of its \
+         route's quarantine days.\n\n{}\nTo see it:\n  holdfast quarantine list\n\n\
+         To deliver a message:\n  holdfast quarantine recover ID\n",
+        String::from_iter(counts.iter().take(DOMAINS_MAX).map(line))
+    )
 }
 
 /// True if no mail is known to be affected, as when a cell has fallen silent.
@@ -326,7 +409,7 @@ fn is_uncertain(reports: &[Report]) -> bool {
     reports.iter().all(|it| it.waiting + it.rejected == 0 && !is_certain(it))
 }
 
-fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> String {
+fn outage_text(news: News, since: Timestamp, reports: &[Report], reader: Reader<'_>) -> String {
     let mut text = match news {
         News::Ended => format!(
             "Your mail server takes your mail again, and none is overdue.\nThe outage began on {since}.\n"
@@ -337,7 +420,7 @@ fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> 
         _ => format!("{}Your mail has not been reaching you since {since}.\n", opening(reports)),
     };
     for report in reports.iter().take(DOMAINS_MAX) {
-        let mut lines = vec![readable(&report.domain).to_string()];
+        let mut lines = vec![name_in_words(&report.domain)];
         if news != News::Ended {
             lines.push(report.detail.clone());
             lines.extend(report.reply.iter().map(|reply| format!("\nThe last attempt: {reply}")));
@@ -351,13 +434,17 @@ fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> 
         }
         lines.extend((report.rejected > 0).then(|| {
             let count = counted(thousands(report.rejected), "rejected message");
-            format!("We keep {count}. Press Deliver again once your server is repaired.")
+            match reader {
+                Reader::Contact { .. } => {
+                    format!("We keep {count}. Press Deliver again once your server is repaired.")
+                }
+                Reader::Postmaster => format!("We keep {count}."),
+            }
         }));
-        writeln!(text, "\n{}\n{base}/domains/{}/overview", lines.join("\n"), report.domain)
+        write!(text, "\n{}\n{}", lines.join("\n"), reader.link(&report.domain, "overview"))
             .expect("a String takes text");
     }
-    text.extend((reports.len() > DOMAINS_MAX).then(|| format!("\nAll your domains:\n{base}/domains\n")));
-    text
+    text + &reader.closing(reports)
 }
 
 /// Tells a customer of the planned addresses that it has not heard of.

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::contacts::Contacts;
+use super::heard::WARNING_S;
 use super::notice::{News, Notice, Report};
 use super::pending;
 use crate::counts::DAY_S;
@@ -25,6 +26,7 @@ use crate::domain::{Domain, Owner};
 use crate::domain_status::{DomainStatus, Faults, MailState};
 use crate::kind::Kind;
 use crate::record::to_json;
+use crate::route_mail::RouteMail;
 use crate::site::Site;
 use crate::{
     CustomerId, Prefix, ServiceResult, Timestamp, Transaction, View, last_results, pause, secret, suspension,
@@ -32,8 +34,6 @@ use crate::{
 
 /// Time for which all must be well before the all-clear, unless the customer's own wait is shorter.
 const WELL_S: u64 = 5 * 60;
-/// Time before the first expiry at which the customer is warned.
-const WARNING_S: u64 = 2 * DAY_S;
 /// Time for which a trouble must be seen before it is told. Recovered mail is old for a moment.
 const CONFIRMED_S: u64 = 3;
 /// Precision of the arrival of waiting mail.
@@ -72,18 +72,39 @@ impl Sighting {
         let Some(claim) = view.peek(&Domain::key(customer, name))?.filter(|it| it.proven_at.is_some()) else {
             return Ok(None);
         };
+        let report = Report::of(view, &claim, DomainStatus::of_delivery(view, &claim, faults)?)?;
+        Sighting::new(view, report, view.waiting(name).and_then(|it| it.oldest_unix_s), wait_s).map(Some)
+    }
+
+    /// Looks at one of the operator's routes.
+    pub(super) fn of_route(view: &View<'_>, mail: &RouteMail, wait_s: u64) -> ServiceResult<Sighting> {
+        let mut report = Report::of_route(&mail.name, DomainStatus::of_route(view, mail)?);
+        // A server that only rejects spam to unknown users is no outage, and kept mail has its own notice.
+        if report.state == MailState::Rejecting && report.rejected == 0 {
+            report.state = MailState::Ok;
+        }
+        let oldest_unix_s = mail.waiting.oldest_unix_s.filter(|_| report.state != MailState::Paused);
+        Sighting::new(view, report, oldest_unix_s, wait_s)
+    }
+
+    fn new(
+        view: &View<'_>,
+        mut report: Report,
+        oldest_unix_s: Option<u64>,
+        wait_s: u64,
+    ) -> ServiceResult<Sighting> {
         let queue = view.queue();
-        let status = DomainStatus::of_delivery(view, &claim, faults)?;
+        let name = &report.domain;
         let route = queue.route(name).and_then(|(_, entry)| entry.route.as_ref());
-        let oldest = view.waiting(name).and_then(|it| it.oldest_unix_s).map(Timestamp);
+        let oldest = oldest_unix_s.map(Timestamp);
         let waits_since = oldest.max(oldest.and(pause::end(view, name)?));
-        let condition = match status.state {
+        let condition = match report.state {
             _ if pause::is_running(queue, name) => Condition::Unknown,
             _ if waits_since.is_some_and(|since| since.plus(wait_s + MINUTE_S) <= view.now()) => {
                 Condition::Failing
             }
             MailState::Rejecting => Condition::Failing,
-            MailState::Refusing if status.waiting > 0 => Condition::Failing,
+            MailState::Refusing if report.waiting > 0 => Condition::Failing,
             MailState::Interrupted => Condition::Interrupted,
             _ if route.is_some() && has_silent_cell(view) => Condition::Interrupted,
             // An all-clear would be false, although the server works.
@@ -91,17 +112,16 @@ impl Sighting {
             MailState::Ok if view.elsewhere().missing.is_empty() => Condition::Well,
             _ => Condition::Unknown,
         };
-        let mut report = Report::of(view, &claim, status)?;
         if condition == Condition::Failing && report.state <= MailState::Setup {
             report.state = MailState::Delayed;
             report.detail = "Some mail is deferred. We keep trying.".into();
         }
-        Ok(Some(Sighting {
+        Ok(Sighting {
             condition,
             since: waits_since.unwrap_or(view.now()),
             server: secret::hash(&to_json(&route.map(|it| &it.hosts)).to_string())[..16].into(),
             report,
-        }))
+        })
     }
 }
 
@@ -199,10 +219,30 @@ pub fn follow(
     sightings: &[Sighting],
     site: &Site,
 ) -> ServiceResult<()> {
-    let prefix = Outage::prefix(&customer.id);
+    let tell = &mut |tx: &mut Transaction<'_>, notice: Notice, topic: Option<&str>| {
+        notice.send_about(tx, (customer, contacts), site, topic)
+    };
+    for ended in follow_under(tx, &Outage::prefix(&customer.id), contacts.wait_s(), sightings, tell)? {
+        pending::withdraw(tx, &customer.id, &ended);
+    }
+    Ok(())
+}
+
+/// Sends a notice. It comes with the name of its outage, if that lasts.
+type Tell<'a> = dyn FnMut(&mut Transaction<'_>, Notice, Option<&str>) -> ServiceResult<()> + 'a;
+
+/// Does the same for the outages under `prefix`. Returns the names of those that have ended.
+pub(super) fn follow_under(
+    tx: &mut Transaction<'_>,
+    prefix: &Prefix<Outage>,
+    wait_s: u64,
+    sightings: &[Sighting],
+    tell: &mut Tell<'_>,
+) -> ServiceResult<Vec<String>> {
     let now = tx.now();
+    let mut ended = Vec::new();
     let mut outages = Vec::new();
-    for name in tx.names(&prefix) {
+    for name in tx.names(prefix) {
         outages.extend(tx.get(&prefix.key(&name))?.map(|outage| (name, Some(outage.clone()), outage)));
     }
     for sighting in sightings.iter().filter(|it| it.condition >= Condition::Interrupted) {
@@ -210,7 +250,7 @@ pub fn follow(
         let server = sighting.server.clone();
         if outages.iter().all(|(.., it)| !it.domains.contains(domain) && it.server != server) {
             // A leader that was deposed may be beginning the same outage.
-            tx.guard(&prefix);
+            tx.guard(prefix);
             outages.push((
                 tx.new_token(),
                 None,
@@ -228,25 +268,20 @@ pub fn follow(
         let own = Vec::from_iter(sightings.iter().filter(|it| outage.domains.contains(&it.report.domain)));
         let condition = own.iter().map(|it| it.condition).max();
         let expires_at = own.iter().filter_map(|it| it.report.expires_at).min();
-        let wait_s = contacts.wait_s();
         let (lasts, news) = condition.map_or((false, None), |it| outage.step(it, expires_at, wait_s, now));
         if let Some(news) = news {
             let told = own.iter().filter(|it| news == News::Ended || it.condition >= Condition::Interrupted);
-            Notice::Outage(news, outage.since, told.map(|it| it.report.clone()).collect()).send_about(
-                tx,
-                (customer, contacts),
-                site,
-                lasts.then_some(&name),
-            )?;
+            let notice = Notice::Outage(news, outage.since, told.map(|it| it.report.clone()).collect());
+            tell(tx, notice, lasts.then_some(&name))?;
         }
         if !lasts {
             tx.delete(&prefix.key(&name));
-            pending::withdraw(tx, &customer.id, &name);
+            ended.push(name);
         } else if stored.as_ref() != Some(&outage) {
             tx.put(&prefix.key(&name), &outage)?;
         }
     }
-    Ok(())
+    Ok(ended)
 }
 
 #[cfg(test)]

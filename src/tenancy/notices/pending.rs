@@ -13,6 +13,7 @@ use holdfast_core::smtp::address::Mailbox;
 use serde::{Deserialize, Serialize};
 
 use super::contacts::Contacts;
+use super::heard::Heard;
 use super::webhook::LastCall;
 use crate::counts::{DAY_S, HOUR_S};
 use crate::customer::Customer;
@@ -33,6 +34,9 @@ pub struct Pending {
     /// A domain whose addresses now lead to another customer.
     pub(super) lost_domain: Option<String>,
     pub(super) made_at: Timestamp,
+    /// True if it counts rejected mail.
+    #[serde(default)]
+    pub(super) names_rejected: bool,
     /// The addresses to which it went, each with the last time.
     pub(super) sent: BTreeMap<String, Timestamp>,
 }
@@ -121,7 +125,11 @@ pub fn follow(tx: &mut Transaction<'_>, (customer, contacts): (&Customer, &Conta
     let prefix = prefix(&customer.id);
     for topic in tx.names(&prefix) {
         let Some(mut pending) = tx.get(&prefix.key(&topic))? else { continue };
-        if pending.made_at.plus(FOLLOWED_S) <= tx.now() || pending.is_taken(tx, &customer.id)? {
+        let is_taken = pending.is_taken(tx, &customer.id)?;
+        if is_taken && pending.names_rejected {
+            Heard::note(tx, &Heard::of_customer(&customer.id), pending.made_at)?;
+        }
+        if is_taken || pending.made_at.plus(FOLLOWED_S) <= tx.now() {
             tx.delete(&prefix.key(&topic));
             continue;
         }

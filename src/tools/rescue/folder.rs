@@ -91,7 +91,7 @@ impl<'a> Folder<'a> {
             created.with_context(|| format!("creating {}", folder.display()))?;
             self.write_for(message, &Vec::from_iter(message.quarantined()), &folder)?;
         }
-        if message.is_only_quarantined() {
+        if message.is_set_aside() {
             return Ok(());
         }
         self.write_for(message, &Vec::from_iter(message.pending()), &self.path)
@@ -167,7 +167,8 @@ impl<'a> Folder<'a> {
                 RecipientState::Quarantined => (&mut pending, "quarantined"),
                 RecipientState::Discarded => (&mut settled, "discarded"),
                 RecipientState::Delivered => (&mut settled, "delivered"),
-                RecipientState::Failed => (&mut settled, "failed"),
+                // Its bounce is a message of the export.
+                RecipientState::Failed | RecipientState::Bouncing => (&mut settled, "failed"),
                 RecipientState::Expired => (&mut settled, "expired"),
                 RecipientState::Removed => (&mut settled, "removed"),
             };

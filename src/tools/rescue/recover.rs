@@ -270,7 +270,10 @@ fn removal_of(message: &Message) -> Vec<Command> {
         message.has_quarantined().then_some(Command::Quarantine { items, act: QuarantineAct::Discard });
     discard
         .into_iter()
-        .chain([Command::Settle { outcomes: message.pending().map(outcome).collect(), dsn: None }])
+        .chain([Command::Settle {
+            outcomes: message.pending().chain(message.bouncing()).map(outcome).collect(),
+            dsn: None,
+        }])
         .collect()
 }
 

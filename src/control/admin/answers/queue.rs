@@ -123,6 +123,7 @@ impl QueuedRecipient {
             RecipientState::Removed => "removed",
             RecipientState::Quarantined => "quarantined",
             RecipientState::Discarded => "discarded",
+            RecipientState::Bouncing => "bouncing",
         };
         QueuedRecipient {
             address: stored.address.to_string(),

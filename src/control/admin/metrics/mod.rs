@@ -3,6 +3,7 @@
 //! The admin port serves it at `/metrics` to any client with a certificate from `[admin] ca`.
 
 pub(super) mod customers;
+pub(super) mod delays;
 pub(super) mod fleet;
 
 use std::collections::{BTreeMap, BTreeSet};

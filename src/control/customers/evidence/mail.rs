@@ -87,7 +87,7 @@ impl Facts<'_> {
                 &route.tls.word(),
                 &yes(route.filter),
                 &quarantine,
-                &yes(route.keep_rejected),
+                &yes(route.keep_rejected.is_on()),
                 &yes(route.read_waiting),
             ]);
         }

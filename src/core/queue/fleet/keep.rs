@@ -209,6 +209,9 @@ impl Queue {
             self.copies.remove(&old);
         }
         self.erase_content(&old, erase);
+        if let Some(message) = self.awaiting_message(&old)?.filter(|it| !self.is_stranded(it)) {
+            self.renew_lost_bounces(message);
+        }
         Ok(Verdict::Done)
     }
 }

@@ -150,7 +150,8 @@ impl Queue {
         self.row_tables.marks.mark_adopted(&message, self.tables.now);
         let message = self.messages.insert(message);
         self.announce_added(&message);
-        self.fleet_notes.push(FleetChange::Adopted(message, old.home));
+        self.fleet_notes.push(FleetChange::Adopted(message.clone(), old.home));
+        self.renew_lost_bounces(message);
         Ok(())
     }
 }

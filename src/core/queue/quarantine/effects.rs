@@ -23,6 +23,7 @@ fn apply(envelope: &mut Envelope, recipient: u16, act: QuarantineAct, age_ms: u6
         }
         QuarantineAct::Recover => {
             tagged.rejections.entry(recipient).or_default().state = RejectionState::Retried;
+            tagged.bounces.remove(&recipient);
         }
         QuarantineAct::Return => {
             tagged.rejections.entry(recipient).or_default().state = RejectionState::Returning;
@@ -47,11 +48,14 @@ impl Queue {
                 continue;
             }
             let age_ms = self.now().0.saturating_sub(message.born().0);
+            let is_retry = act == QuarantineAct::Recover && envelope.is_kept(recipient);
+            let retried = self.age_to_note(&message).filter(|_| is_retry).map(|it| (recipient, it));
             let message = self.messages.change(message, usize::from(recipient), |message| {
                 message.count_change();
+                message.envelope.extensions.tagged.rejected_after_ms.extend(retried);
                 apply(&mut message.envelope, recipient, act, age_ms);
             });
-            self.finish_or_share(&message, erase);
+            self.finish_or_share(&message, erase)?;
             if act != QuarantineAct::Discard {
                 self.reschedule(id, vec![recipient]);
             }

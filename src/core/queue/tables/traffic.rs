@@ -128,7 +128,7 @@ impl Traffic {
             RecipientState::Delivered => {
                 self.change(tables, routes, (envelope, number), |day| day[HOURS - 1].delivered += 1)
             }
-            RecipientState::Failed | RecipientState::Expired => {
+            RecipientState::Failed | RecipientState::Expired | RecipientState::Bouncing => {
                 self.change(tables, routes, (envelope, number), |day| day[HOURS - 1].bounced += 1);
             }
             RecipientState::Pending

@@ -5,12 +5,12 @@
 //!
 //! | the probe | the rejected mail |
 //! | --- | --- |
-//! | a recipient is accepted | bounces |
-//! | there is no address to ask for, and a sender is accepted | bounces |
+//! | a recipient is accepted | has failed |
+//! | there is no address to ask for, and a sender is accepted | has failed |
 //! | all are refused | waits; the host is refusing |
 //! | a temporary reply, or none | waits, and is judged at its next attempt |
 //!
-//! A host may be repaired between the rejection and the probe. So before a bounce it is asked for
+//! A host may be repaired between the rejection and the probe. So before a failure it is asked for
 //! the rejected addresses too. Unless it refuses them all again, the mail is sent once more.
 //! [`Repeated`] bounds that. It also grants further tries after a denial of our address, which is
 //! no verdict on the mail, whatever the probe shows.
@@ -27,6 +27,7 @@ use holdfast_core::smtp::address::Mailbox;
 
 use super::connection::Connection;
 use super::recipient_probe::{ProbePlan, ProbeResult, denies_client, probe};
+use super::reply_policy::text_mentions;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::config::DeliveryConfig;
 use crate::deliver::diagnostic::DiagnosticCode;
@@ -104,6 +105,45 @@ pub(crate) fn is_denial(rejection: &AttemptResult) -> bool {
     denies_client(&rejection.diagnostic.text) && !blames_the_mail(rejection)
 }
 
+/// True if a provider's reply blames the account through which we send: its quota, or its standing.
+///
+/// Other wording makes the mail wait as rejected, so a miss loses nothing.
+pub(crate) fn refuses_account(reply: &str) -> bool {
+    let of_sending = [
+        " sending limit",
+        " sending quota",
+        " sending paused",
+        " sending is paused",
+        " sending disabled",
+        " sending suspended",
+        " sent too much ",
+        " sent too many ",
+        " relay limit",
+        " daily limit",
+        " daily quota",
+        " message quota ",
+        " submissionquota",
+        " bad outbound sender ",
+        " credits ",
+    ];
+    let of_standing = [
+        " suspended ",
+        " disabled ",
+        " locked ",
+        " blocked ",
+        " paused ",
+        " under review ",
+        " quota ",
+        " limit",
+    ];
+    let of_recipient = [" recipient", " mailbox ", " inbox ", " reach "];
+    let status = reply.split([' ', '-']).nth(1).unwrap_or_default();
+    let names_account =
+        text_mentions(reply, &[" account ", " quota "]) && !["5.1.1", "5.2.1", "5.2.2"].contains(&status);
+    text_mentions(reply, &of_sending)
+        || names_account && text_mentions(reply, &of_standing) && !text_mentions(reply, &of_recipient)
+}
+
 /// True if a rejection names an address, a mailbox, the size, a parameter or the content (RFC 3463 §3).
 fn blames_the_mail(rejection: &AttemptResult) -> bool {
     let status = rejection.reported_status();
@@ -125,7 +165,13 @@ pub(crate) struct Rejection<'a> {
 
 impl Rejection<'_> {
     /// Probes the host of `connection`. A connection that is or becomes unusable is replaced once.
-    pub(crate) async fn judge(&self, connection: &mut Connection, is_usable: bool) -> Verdict {
+    ///
+    /// Also returns the address that the host has accepted.
+    pub(crate) async fn judge(
+        &self,
+        connection: &mut Connection,
+        is_usable: bool,
+    ) -> (Verdict, Option<Mailbox>) {
         let sender = &self.message.envelope.sender;
         let theirs = sender.to_string();
         let ours = self.config.settings.postmaster.as_str();
@@ -137,7 +183,7 @@ impl Rejection<'_> {
             result = probe(connection, &plan(&senders[first..]), clock::after(PROBE_TIMEOUT)).await;
             connection.needs_new_connection |= result.is_cut;
             if self.is_outdated(connection, &result).await {
-                return Verdict::Outdated;
+                return (Verdict::Outdated, result.taken);
             }
         }
         if result.is_cut && result.taken.is_none() {
@@ -149,17 +195,18 @@ impl Rejection<'_> {
                 let is_outdated = self.is_outdated(&mut fresh, &result).await;
                 fresh.quit().await;
                 if is_outdated {
-                    return Verdict::Outdated;
+                    return (Verdict::Outdated, result.taken);
                 }
             }
         }
         let has_no_proof = self.recipients.is_empty() && (result.took_sender || !result.is_refused);
-        match result {
+        let verdict = match result {
             _ if has_no_proof => Verdict::Rejected,
             ProbeResult { taken: Some(_), .. } => Verdict::Rejected,
             ProbeResult { is_refused: true, .. } => Verdict::Refusing,
             _ => Verdict::Unknown,
-        }
+        };
+        (verdict, result.taken)
     }
 
     /// True if the host passed the probe, and does not repeat its rejections after it.
@@ -214,4 +261,22 @@ fn a_host_that_refuses_on_and_off_gets_further_tries_after_pauses() {
     assert_eq!(fates(&[denied], &[Rejected; 5]), "n l l l b");
     assert_eq!(fates(&[unknown, denied, "550 5.7.1 sender blocked"], &[Rejected]), "bnb");
     assert_eq!(fates(&[unknown, denied], &[Outdated; 2]), "nn bl");
+}
+
+#[test]
+fn a_refusal_of_the_account_is_told_from_one_of_a_sender_or_a_recipient() {
+    for (reply, is_of_account) in [
+        ("550 5.4.5 This account has sent too much today", true),
+        ("550-5.4.5 Daily user sending limit exceeded.", true),
+        ("554 5.2.0 STOREDRV.Submission.Exception:SubmissionQuotaExceededException", true),
+        ("550 5.1.8 Access denied, bad outbound sender", true),
+        ("554 Message rejected: Sending paused for this account.", true),
+        ("550 5.7.1 Your account is suspended", true),
+        ("554 5.2.252 SendAsDenied; the login may not send as root@web1.clinic.example", false),
+        ("550 5.2.1 The email account that you tried to reach is disabled.", false),
+        ("552 5.2.2 This account is over quota", false),
+        ("550 5.7.1 <account.suspended@a.example>: not wanted", false),
+    ] {
+        assert_eq!(refuses_account(reply), is_of_account, "{reply}");
+    }
 }

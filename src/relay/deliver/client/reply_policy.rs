@@ -77,7 +77,12 @@ pub(super) fn blames_protocol(reply: &ReceivedReply) -> bool {
 /// True if the reply has one of the lower-case `phrases`. Punctuation counts as a space. Addresses
 /// are skipped, because senders choose them.
 pub(super) fn mentions(reply: &ReceivedReply, phrases: &[&str]) -> bool {
-    let tokens = reply.lines.iter().flat_map(|line| line.split(' ')).filter(|token| !token.contains('@'));
+    text_mentions(&reply.lines.join(" "), phrases)
+}
+
+/// The same for the text of a reply.
+pub(super) fn text_mentions(reply: &str, phrases: &[&str]) -> bool {
+    let tokens = reply.split(' ').filter(|token| !token.contains('@'));
     let mut text = String::from(" ");
     for word in tokens.flat_map(|token| token.split(|c: char| !c.is_ascii_alphabetic())) {
         if !word.is_empty() {

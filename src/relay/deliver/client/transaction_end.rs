@@ -38,6 +38,10 @@ pub(crate) struct Findings {
     pub(crate) refused_recipients: Vec<u16>,
     /// True if a probe after the transaction showed that the host refuses all mail.
     pub(crate) refuses_all: bool,
+    /// The reply by which a smarthost has refused our account, without addresses.
+    pub(crate) account_refusal: Option<String>,
+    /// The rejected recipients for whose domain the host has accepted another address.
+    pub(crate) confirmed: Vec<u16>,
     /// True if that probe showed that the host works, and may take the rejected mail now.
     pub(crate) is_outdated: bool,
 }

@@ -217,6 +217,7 @@ pub fn is_backscatter(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
     let is_unknown = |to: &Recipient| !is_routed(queue, to.address.domain());
     envelope.is_dsn(number)
         && envelope.outgoing().is_none()
+        && !envelope.extensions.tagged.is_for_client
         && envelope.recipients.get(number as usize).is_some_and(is_unknown)
 }
 
@@ -252,7 +253,7 @@ pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<Next
             target.guarded = true;
             target.destination += GUARDED_LABEL;
         }
-        if has_null_sender {
+        if has_null_sender && !envelope.extensions.tagged.is_for_client {
             target.destination += BACKSCATTER_SUFFIX;
         }
     }
@@ -338,7 +339,10 @@ pub fn is_too_old(
     let released_at = message.envelope.extensions.hold.as_ref().and_then(|hold| hold.released_at);
     let routed_at = route_of(queue, &message.envelope, domain).map(|(_, entry)| entry.since);
     let adopted_at = message.custody().and_then(|custody| custody.adopted_ms).map(ClusterTime);
-    let since = routed_at.max(released_at).max(adopted_at).max(queue.pauses().resumed_at(domain));
+    // Mail that is tried again after its lifetime needs time to go.
+    let retried_at = (!message.envelope.is_rejected(number)).then(|| message.rejected_at(number));
+    let since =
+        routed_at.max(retried_at).max(released_at).max(adopted_at).max(queue.pauses().resumed_at(domain));
     is_expired(message.waiting_since(number), lifetime, now)
         && !suspension::covers(queue, domain)
         && !is_held_by_custody(queue, message)

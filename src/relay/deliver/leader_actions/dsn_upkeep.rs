@@ -48,7 +48,7 @@ pub(crate) async fn send_delay_notices(
                 });
                 if !delayed.is_empty() {
                     let source = AttemptSource::local(NO_SESSION);
-                    results.settle_and_notify(&message, delayed, &source, leadership.term).await;
+                    results.settle_and_notify(&message, delayed, &[], &source, leadership.term).await;
                 }
             }
             _ => results.dsns().delay_notices().forget(id),

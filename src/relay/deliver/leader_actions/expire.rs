@@ -16,6 +16,7 @@ use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::{Lifetimes, is_too_old};
 use crate::deliver::job_board::JobBoard;
 use crate::deliver::leadership::{Leadership, may_deliver};
+use crate::deliver::results::keeping::outlasts_lifetime;
 use crate::deliver::results::record::Results;
 
 /// Messages checked under one lock of the queue.
@@ -62,9 +63,10 @@ impl<'a> Expiry<'a> {
         }
         let give_up = GiveUp { context, jobs, results, term: leadership.term };
         for (message, expired) in self.claim_page(now) {
-            give_up.recipients(&message, expired).await;
-            let sender = (&message.envelope.sender).into();
-            context.log.write(NO_SESSION, &MailEvent::Expired { id: message.id, sender });
+            if give_up.recipients(&message, expired).await {
+                let sender = (&message.envelope.sender).into();
+                context.log.write(NO_SESSION, &MailEvent::Expired { id: message.id, sender });
+            }
         }
     }
 
@@ -75,7 +77,10 @@ impl<'a> Expiry<'a> {
         let mut claimed = Vec::new();
         for id in self.next_candidates(&queue, lifetimes, now) {
             let Some(message) = queue.message(id) else { continue };
-            let is_due = |n: &u16| is_too_old(&queue, &message, *n, lifetimes, now);
+            let is_due = |n: &u16| {
+                is_too_old(&queue, &message, *n, lifetimes, now)
+                    && !outlasts_lifetime(&queue, &message, *n, lifetimes)
+            };
             let mut due: Vec<u16> = message.deliverable().filter(is_due).collect();
             self.jobs.lock_claims().claim_free(id, &mut due);
             let expired = due.into_iter().map(|recipient| AttemptResult {

@@ -21,11 +21,13 @@ pub(crate) struct GiveUp<'a> {
 }
 
 impl GiveUp<'_> {
-    /// Gives up the recipients of `results`.
-    pub(crate) async fn recipients(&self, message: &Message, results: Vec<AttemptResult>) {
+    /// Gives up the recipients of `results`. Returns false if they are all kept instead.
+    pub(crate) async fn recipients(&self, message: &Message, results: Vec<AttemptResult>) -> bool {
         let recipients = results.iter().map(|result| result.recipient).collect();
-        self.results.record(message, results, &AttemptSource::local(NO_SESSION), self.term).await;
+        let is_given_up =
+            self.results.record(message, results, &AttemptSource::local(NO_SESSION), self.term).await;
         self.jobs.release_and_reschedule(&mut lock(&self.context.queue), message.id, recipients);
+        is_given_up
     }
 
     /// Gives up a whole job. Its message stops counting as backscatter before the result commits.

@@ -86,16 +86,21 @@ impl OperatorBounces {
         let mut open = Vec::new();
         for &id in ids {
             let claimed = self.claim_selected(leadership, id, domain, (how, &logged), &mut affected);
-            if let Some(claimed) = claimed {
-                open.push((id, claimed.1.iter().map(|result| result.recipient).collect::<Vec<u16>>()));
-                self.settle(leadership.term, claimed, &logged, by).await;
+            if let Some((message, mut results)) = claimed {
+                let rejections =
+                    |it: &AttemptResult| (it.recipient, message.envelope.rejection_count(it.recipient));
+                open.push((id, Vec::from_iter(results.iter().map(rejections))));
+                let source = AttemptSource::local(NO_SESSION);
+                let awaited = self.results.decide_fates(&message, &mut results, &source, true);
+                self.settle(leadership.term, (message, results), &awaited, &logged, by).await;
             }
         }
         let deadline = clock::after(COMMIT_TIMEOUT);
         loop {
-            open.retain(|(id, numbers)| {
-                let message = lock(&self.context.queue).message(*id);
-                message.is_some_and(|message| message.pending().any(|n| numbers.contains(&n)))
+            // A recipient whose bounce has failed already is pending again, with one more rejection.
+            open.retain(|(id, recipients)| {
+                let Some(message) = lock(&self.context.queue).message(*id) else { return false };
+                message.pending().any(|n| recipients.contains(&(n, message.envelope.rejection_count(n))))
             });
             if open.is_empty() {
                 return Ok(affected);
@@ -163,7 +168,8 @@ impl OperatorBounces {
             let by = by.clone();
             let task = tokio::spawn(async move {
                 for claimed in claimed {
-                    this.settle(term, claimed, &why, &by).await;
+                    // Without its route, the mail could not be delivered after a failed bounce.
+                    this.settle(term, claimed, &[], &why, &by).await;
                 }
             });
             task.await.map_err(|_| ProposeError::OutcomeUnknown)?;
@@ -193,13 +199,20 @@ impl OperatorBounces {
     }
 
     /// Logs `why` under the operator's name, then settles and releases the recipients.
-    async fn settle(&self, term: Term, (message, results): Claimed, why: &Diagnostic, by: &Actor) {
+    async fn settle(
+        &self,
+        term: Term,
+        (message, results): Claimed,
+        awaited: &[u16],
+        why: &Diagnostic,
+        by: &Actor,
+    ) {
         let recipients: Vec<u16> = results.iter().map(|result| result.recipient).collect();
 
         let source = AttemptSource::local(NO_SESSION);
         let logged = AttemptResult::for_all(&recipients, DeliveryStatus::Failed, why);
         log_results(&self.context.log, &message, &logged, &source, Some(&by.name));
-        self.results.settle_and_notify(&message, results, &source, term).await;
+        self.results.settle_and_notify(&message, results, awaited, &source, term).await;
         self.jobs.release_and_reschedule(&mut lock(&self.context.queue), message.id, recipients);
         by.count(1);
     }

@@ -73,6 +73,7 @@ fn hold_text(queue: &Queue, message: &Message, number: u16) -> Option<String> {
             has_moved.then(|| OTHER_OWNER.into()).or(pause).or_else(|| custody_text(queue, message))
         }
         RecipientState::Delivered
+        | RecipientState::Bouncing
         | RecipientState::Failed
         | RecipientState::Expired
         | RecipientState::Removed
@@ -100,7 +101,7 @@ fn outage_and_reply(
     recipient: u16,
 ) -> Option<String> {
     let Recipient { state, last_reply: last, .. } = &message.envelope.recipients[recipient as usize];
-    let next_hop = next_hop_of(queue, message, recipient).filter(|_| !state.is_settled());
+    let next_hop = next_hop_of(queue, message, recipient).filter(|_| *state == RecipientState::Pending);
     let down = next_hop.and_then(|next_hop| lock(&leadership?.scheduler).why_down(&next_hop.destination));
     match down {
         _ if last.is_empty() => down.map(|reason| down_text(reason).to_string()),

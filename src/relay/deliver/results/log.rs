@@ -1,9 +1,9 @@
 //! Writes delivery results to the mail log.
 
 use holdfast_base::clock;
-use holdfast_core::queue::Message;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::tables::routes::Protocol;
+use holdfast_core::queue::{Message, MessageId};
 use holdfast_events::mail_event::{Decider, Delays, MailEvent, Relay, Status};
 use holdfast_events::maillog::MailLog;
 
@@ -62,4 +62,22 @@ pub(crate) fn log_results(
         );
     }
     batch.write();
+    if let Some((subject, result)) = envelope.extensions.tagged.notice_of.zip(results.first()) {
+        log_end_of_notice(log, subject, message, result, source.session);
+    }
+}
+
+/// Tells the story of message `subject` what has become of the DSN about it.
+fn log_end_of_notice(log: &MailLog, subject: MessageId, dsn: &Message, result: &AttemptResult, session: u64) {
+    let id = dsn.id;
+    let reply = &result.diagnostic.text;
+    let text = match result.status {
+        DeliveryStatus::Delivered => format!("notice {id} was handed off: {reply}"),
+        _ if !result.is_failure() => return,
+        _ if dsn.envelope.extensions.tagged.is_awaited => {
+            format!("notice {id} failed, so the message is kept as rejected: {reply}")
+        }
+        _ => format!("notice {id} failed, so the sender was not told: {reply}"),
+    };
+    log.write(session, &MailEvent::Other { id: subject, text: &text });
 }

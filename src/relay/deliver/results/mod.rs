@@ -3,6 +3,7 @@
 //! | file | responsibility |
 //! | --- | --- |
 //! | `record.rs` | the entry point; decides which results need a DSN and a fence |
+//! | `keeping.rs` | decides whether a failed recipient is kept, or awaits its bounce |
 //! | `log.rs` | mail log lines |
 //! | `notify.rs` | makes or suppresses a DSN |
 //! | `settle.rs` | commits results to the Raft log |
@@ -16,6 +17,7 @@
 mod backscatter;
 mod delay_notices;
 pub(crate) mod dsn_tracker;
+pub(crate) mod keeping;
 pub(crate) mod last_results;
 pub(crate) mod log;
 pub(crate) mod notify;

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | failed | a recipient is rejected or expires | `NOTIFY=FAILURE`, or gave no `NOTIFY` |
 //! | delayed | the message has waited for `[queue] delay_notice`; only once | `NOTIFY=DELAY` |
-//! | delayed | a recipient is rejected and kept, and the sender is verified | `NOTIFY=DELAY`, or gave no `NOTIFY` |
+//! | delayed | a recipient is rejected and kept, and the sender is verified or may relay | `NOTIFY=DELAY`, or gave no `NOTIFY` |
 //! | relayed | a host without DSN took the message | `NOTIFY=SUCCESS` |
 //! | delivered | an LMTP store took the message | `NOTIFY=SUCCESS` |
 //!
@@ -13,8 +13,7 @@
 //! one message quote only its sender, recipient, date, subject and id fields. A DSN goes out with
 //! `NOTIFY=NEVER`, and does not inherit `TLS-Required: No`.
 //!
-//! Any route exempts a sender's domain from the limits on backscatter. `route set DOMAIN --mx` thus
-//! exempts a customer that only sends, but also lets anybody send mail to it through this relay.
+//! The limits on backscatter spare the DSNs to clients that may relay, and to domains with a route.
 
 use std::sync::Arc;
 
@@ -34,11 +33,14 @@ use holdfast_tenancy::View;
 use holdfast_tenancy::sending::srs::{self, Srs};
 
 use super::dsn_tracker::DsnTracker;
+use super::keeping::is_from_stranger;
 use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
+use crate::deliver::diagnostic::for_senders;
 use crate::deliver::host::next_hop::{
     is_routed, lifetime_ms, needs_guarded_dsn, partner_tls_of_dsn, route_may_require_tls,
 };
+use holdfast_core::queue::settling::own_reply;
 
 /// Returns a fresh message id. May lock the queue.
 pub(crate) type IdSource = Box<dyn Fn() -> MessageId + Send + Sync>;
@@ -60,10 +62,23 @@ impl Notifier {
         (self.new_id)()
     }
 
+    /// Returns the address that gets the DSNs about `message`.
+    fn sender_of(&self, message: &Message) -> Option<Mailbox> {
+        let sender = message.envelope.sender.0.as_ref()?;
+        let read_key = || Srs::of(&View::new(&lock(&self.context.queue), clock::wall()));
+        let original = srs::has_form(sender).then(read_key).flatten().and_then(|it| it.original(sender));
+        original.or_else(|| Some(sender.clone()))
+    }
+
+    /// True if the limit on backscatter would withhold a bounce about a stranger's `message`.
+    pub(super) fn would_withhold(&self, message: &Message, source: &AttemptSource) -> bool {
+        source.session != NO_SESSION && self.sender_of(message).is_some_and(|it| !self.has_room_for(&it))
+    }
+
     /// Returns the DSN about `results` with its body; `None` if the sender is not notified.
     pub(crate) fn make_dsn(
         &self,
-        action: DsnAction,
+        (action, is_awaited): (DsnAction, bool),
         message: &Message,
         results: &[AttemptResult],
         source: &AttemptSource,
@@ -72,15 +87,13 @@ impl Notifier {
         let envelope = &message.envelope;
         let log = |event: MailEvent<'_>| self.context.log.write(source.session, &event);
         // A DSN is never answered with a DSN (RFC 5321 §4.5.5, §6.1).
-        let Some(sender) = &envelope.sender.0 else {
-            if action == DsnAction::Failed {
+        let Some(sender) = &self.sender_of(message) else {
+            if action == DsnAction::Failed && !envelope.extensions.tagged.is_awaited {
+                self.context.counters.dropped_notices.inc();
                 log(MailEvent::NoticeDiscarded { id });
             }
             return None;
         };
-        let read_key = || Srs::of(&View::new(&lock(&self.context.queue), clock::wall()));
-        let original = srs::has_form(sender).then(read_key).flatten().and_then(|it| it.original(sender));
-        let sender = original.as_ref().unwrap_or(sender);
         let recipients: Vec<DsnRecipient> = results
             .iter()
             .filter(|result| action != DsnAction::Failed || envelope.dsn(result.recipient).wants_failure())
@@ -89,7 +102,13 @@ impl Notifier {
         if recipients.is_empty() {
             return None;
         }
-        if self.may_be_backscatter(action, envelope, results, source) && !self.has_room_for(sender) {
+        let postmaster = &self.context.config.get().settings.postmaster;
+        let is_for_stranger = results.iter().all(|it| is_from_stranger(message, it.recipient, postmaster));
+        // Expiry and an operator's bounce are exempt, because they follow no stranger's act.
+        let is_limited =
+            is_for_stranger && !is_awaited && (source.session != NO_SESSION || action.is_delay());
+        if is_limited && !self.has_room_for(sender) {
+            self.context.counters.dropped_notices.inc();
             log(MailEvent::NoticeWithheld { id });
             return None;
         }
@@ -97,7 +116,11 @@ impl Notifier {
         // The TLS requirement of expired mail is no longer known, so assume one.
         let has_expired = results.iter().any(|result| result.status == DeliveryStatus::Expired);
         let required_tls = source.host.as_ref().map_or(has_expired, |host| host.requires_tls);
-        let (dsn, body) = self.compose(action, &recipients, message, sender, returns_content, required_tls);
+        let (mut dsn, body) =
+            self.compose(action, &recipients, message, sender, returns_content, required_tls);
+        let tagged = &mut dsn.envelope.extensions.tagged;
+        tagged.is_awaited = is_awaited;
+        tagged.is_for_client = !is_for_stranger && lock(&self.context.queue).awaits_bounces();
         let kind = match action {
             DsnAction::Failed => NoticeKind::NonDelivery,
             DsnAction::Relayed | DsnAction::Delivered => NoticeKind::Success,
@@ -122,7 +145,7 @@ impl Notifier {
             original: envelope.dsn(result.recipient).original_recipient(),
             status: result.reported_status(),
             remote: remote.map(|host| host.name.clone()),
-            reply: result.diagnostic.text.clone(),
+            reply: for_senders(own_reply(&result.diagnostic.text)).into(),
             is_hosts_word: is_reply,
             until: action.is_delay().then(|| self.retry_until(envelope, result.recipient)),
         }
@@ -133,26 +156,6 @@ impl Notifier {
         let lifetimes = self.context.config.get().settings.lifetimes;
         let lifetime_ms = lifetime_ms(&lock(&self.context.queue), envelope, recipient, lifetimes);
         clock::rfc5322(envelope.waiting_since_unix_s(recipient).saturating_add(lifetime_ms / 1000))
-    }
-
-    /// True if an untrusted client may have caused the DSN, and the backscatter limit applies.
-    fn may_be_backscatter(
-        &self,
-        action: DsnAction,
-        envelope: &Envelope,
-        results: &[AttemptResult],
-        source: &AttemptSource,
-    ) -> bool {
-        let postmaster = &self.context.config.get().settings.postmaster;
-        let is_forwarded =
-            envelope.outgoing().is_some() && envelope.sender.0.as_ref().is_some_and(srs::has_form);
-        // The postmaster is the only recipient without a route that untrusted clients can reach.
-        let is_public = |to: &Recipient| {
-            is_forwarded || !to.relay_allowed || to.address.to_string().eq_ignore_ascii_case(postmaster)
-        };
-        // Expiry and an operator's bounce are exempt, because their DSN replaces the message.
-        (source.session != NO_SESSION || action.is_delay())
-            && results.iter().all(|result| is_public(&envelope.recipients[result.recipient as usize]))
     }
 
     /// True if the backscatter limit allows another DSN to `sender`.
@@ -169,7 +172,7 @@ impl Notifier {
     fn may_return_content(&self, action: DsnAction, message: &Message, results: &[AttemptResult]) -> bool {
         // The stored recipient states show the DSNs of earlier leaders.
         let was_reported = |(n, recipient): (u16, &Recipient)| match recipient.state {
-            RecipientState::Failed | RecipientState::Expired => {
+            RecipientState::Failed | RecipientState::Expired | RecipientState::Bouncing => {
                 action == DsnAction::Failed && message.envelope.dsn(n).wants_failure()
             }
             RecipientState::Delivered => {

@@ -14,6 +14,7 @@ use holdfast_core::queue::{Message, MessageId};
 
 use super::backscatter::DEFERRALS_MAX;
 use super::dsn_tracker::DsnTracker;
+use super::keeping::{Fate, Keeping};
 use super::last_results::{LastResultsWriter, Observer};
 use super::log::log_results;
 use super::notify::Notifier;
@@ -91,23 +92,61 @@ impl Results {
     }
 
     /// Logs and settles `results`. Returns once the settler has them, which is before their commit.
+    ///
+    /// Returns true if any recipient has failed or expired, and is not kept.
     pub(crate) async fn record(
         &self,
         message: &Message,
-        results: Vec<AttemptResult>,
+        mut results: Vec<AttemptResult>,
         source: &AttemptSource,
         term: Term,
-    ) {
+    ) -> bool {
+        let awaited = self.decide_fates(message, &mut results, source, false);
         log_results(&self.context.log, message, &results, source, None);
         if let Some(result) =
             results.first().filter(|result| panel_mail::may_concern(message, result, source))
         {
             panel_mail::note(&self.context, &self.notifier, message, result, source).await;
         }
-        self.settle_and_notify(message, results, source, term).await;
+        let has_failure = results.iter().any(AttemptResult::is_failure);
+        self.settle_and_notify(message, results, &awaited, source, term).await;
+        has_failure
     }
 
-    /// Settles `results`, each in the same log entry as its DSN.
+    /// Turns the failures whose mail is kept into [`DeliveryStatus::Kept`]. Returns the recipients
+    /// that await their bounce.
+    pub(crate) fn decide_fates(
+        &self,
+        message: &Message,
+        results: &mut [AttemptResult],
+        source: &AttemptSource,
+        is_by_operator: bool,
+    ) -> Vec<u16> {
+        let mut awaited = Vec::new();
+        for result in results.iter_mut().filter(|it| it.is_failure()) {
+            let config = self.context.config.get();
+            let is_bounce_withheld = self.notifier.would_withhold(message, source);
+            let free_bytes = self.context.cluster.free_bytes();
+            let keeping = Keeping {
+                queue: &lock(&self.context.queue),
+                settings: &config.settings,
+                message,
+                free_bytes,
+                confirmed: source.host.as_ref().map_or(&[], |host| &host.confirmed),
+                is_by_operator,
+                is_bounce_withheld,
+            };
+            match keeping.fate(result, source.host.is_some()) {
+                Fate::Leaves => {}
+                Fate::LacksRoom => self.context.counters.rejected_full.inc(),
+                Fate::AwaitsBounce => awaited.push(result.recipient),
+                Fate::Kept => result.status = DeliveryStatus::Kept,
+            }
+        }
+        awaited
+    }
+
+    /// Settles `results`, each in the same log entry as its DSN. The `awaited` recipients await theirs.
     ///
     /// A delivery or deferral is a fact that any leader may commit. A failure counts only in
     /// `term`, because the next leader may already be delivering the message successfully.
@@ -115,10 +154,11 @@ impl Results {
         &self,
         message: &Message,
         results: Vec<AttemptResult>,
+        awaited: &[u16],
         source: &AttemptSource,
         term: Term,
     ) {
-        let mut by_action: BTreeMap<Option<DsnAction>, Vec<AttemptResult>> = BTreeMap::new();
+        let mut by_action: BTreeMap<Option<(DsnAction, bool)>, Vec<AttemptResult>> = BTreeMap::new();
         let counters = &self.context.counters;
         for result in results {
             counters.count_results(&result.status, 1);
@@ -127,10 +167,14 @@ impl Results {
                     .queue_seconds
                     .observe(clock::unix_s().saturating_sub(message.envelope.arrival_unix_s) as f64);
             }
-            by_action.entry(dsn_action(message, &result, source)).or_default().push(result);
+            let action = self.dsn_action(message, &result, source);
+            by_action
+                .entry(action.map(|it| (it, awaited.contains(&result.recipient))))
+                .or_default()
+                .push(result);
         }
         for (action, mut results) in by_action {
-            let fence = match action {
+            let fence = match action.map(|(action, _)| action) {
                 None | Some(DsnAction::Relayed | DsnAction::Delivered) => Fence::Any,
                 Some(DsnAction::Failed | DsnAction::Delayed | DsnAction::Kept) => Fence::Term(term),
             };
@@ -171,25 +215,30 @@ impl Results {
             }
         }
     }
-}
 
-/// Returns the kind of DSN that `result` calls for. [`Notifier::make_dsn`] may still suppress it.
-fn dsn_action(message: &Message, result: &AttemptResult, source: &AttemptSource) -> Option<DsnAction> {
-    let host = source.host.as_ref();
-    let host_notifies = host.is_some_and(|host| host.offers_dsn);
-    match result.status {
-        DeliveryStatus::Failed | DeliveryStatus::Expired => Some(DsnAction::Failed),
-        DeliveryStatus::Delayed => Some(DsnAction::Delayed),
-        DeliveryStatus::Kept => {
-            message.envelope.reports_rejection(result.recipient).then_some(DsnAction::Kept)
+    /// Returns the kind of DSN that `result` calls for. [`Notifier::make_dsn`] may still suppress it.
+    fn dsn_action(
+        &self,
+        message: &Message,
+        result: &AttemptResult,
+        source: &AttemptSource,
+    ) -> Option<DsnAction> {
+        let host = source.host.as_ref();
+        let host_notifies = host.is_some_and(|host| host.offers_dsn);
+        match result.status {
+            DeliveryStatus::Failed | DeliveryStatus::Expired => Some(DsnAction::Failed),
+            DeliveryStatus::Delayed => Some(DsnAction::Delayed),
+            DeliveryStatus::Kept => lock(&self.context.queue)
+                .reports_rejection(&message.envelope, result.recipient)
+                .then_some(DsnAction::Kept),
+            DeliveryStatus::Delivered
+                if !host_notifies && message.envelope.dsn(result.recipient).wants_success() =>
+            {
+                // Only a mail store makes the final delivery.
+                let is_store = host.is_some_and(|host| host.protocol == Protocol::Lmtp);
+                Some(if is_store { DsnAction::Delivered } else { DsnAction::Relayed })
+            }
+            DeliveryStatus::Delivered | DeliveryStatus::Deferred | DeliveryStatus::Removed => None,
         }
-        DeliveryStatus::Delivered
-            if !host_notifies && message.envelope.dsn(result.recipient).wants_success() =>
-        {
-            // Only a mail store makes the final delivery.
-            let is_store = host.is_some_and(|host| host.protocol == Protocol::Lmtp);
-            Some(if is_store { DsnAction::Delivered } else { DsnAction::Relayed })
-        }
-        DeliveryStatus::Delivered | DeliveryStatus::Deferred | DeliveryStatus::Removed => None,
     }
 }

@@ -16,7 +16,7 @@ use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_cluster::{COMMAND_BYTES_MAX, Cluster, Fence, ProposeError};
 use holdfast_core::queue::command::{Command, RECIPIENT_BYTES_MAX, RECIPIENTS_MAX};
-use holdfast_core::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
+use holdfast_core::queue::settlement::{DeliveryStatus, Dsn, REPLY_BYTES_MAX, RecipientOutcome};
 use holdfast_core::queue::{MessageId, Queue};
 use holdfast_events::maillog::MailLog;
 use tokio::sync::{Semaphore, mpsc};
@@ -31,13 +31,10 @@ const OUTCOMES_MAX: usize = 512;
 const PROPOSALS_MAX: usize = 8;
 /// Results that wait; a worker with more waits with them.
 const QUEUE_MAX: usize = 4096;
-/// Longest reply that is kept of a destination, octets: with one for each recipient a message still
-/// fits into its row.
-const REPLY_BYTES_MAX: usize = 500;
 /// Room for the rest of a row, with our fields in its prefix.
 const OTHER_BYTES_MAX: usize = 32 << 10;
 const _: () = assert!(
-    RECIPIENT_BYTES_MAX + RECIPIENTS_MAX * (REPLY_BYTES_MAX + 32) < COMMAND_BYTES_MAX - OTHER_BYTES_MAX
+    RECIPIENT_BYTES_MAX + RECIPIENTS_MAX * (REPLY_BYTES_MAX + 80) < COMMAND_BYTES_MAX - OTHER_BYTES_MAX
 );
 /// Timeout of one proposal.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);

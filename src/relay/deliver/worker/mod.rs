@@ -13,7 +13,6 @@
 //! several are. A message that was deferred so for hours may wait `retry_max` after the block ends.
 
 mod claims;
-mod keeping;
 mod next_hosts;
 mod rejections;
 
@@ -274,6 +273,7 @@ impl Worker<'_> {
             (&mut end, changes_family)
         {
             self.note_late_denial(next_hop, connection, message, results, &findings);
+            self.note_account_refusal(connection, message, results, &mut findings);
             if results.iter().any(AttemptResult::is_rejected_by_host) {
                 let usable = (&mut *connection, is_usable);
                 Box::pin(self.examine_rejections(next_hop, usable, message, results, &mut findings)).await;
@@ -287,7 +287,7 @@ impl Worker<'_> {
             _ if changes_family || findings.is_outdated => {
                 lock(&self.leadership.scheduler).answered(self.destination)
             }
-            true => self.report_refusal(next_hop, connection),
+            true => self.report_refusal(next_hop, connection, findings.account_refusal.take()),
             false => self.update_destination(connection, message, &job, &end, &findings),
         }
         match end {
@@ -298,7 +298,7 @@ impl Worker<'_> {
                 self.leadership.job_signal.notify(self.destination);
             }
             TransactionEnd::Done(results) | TransactionEnd::Lost(results, _) => {
-                let host = Some(responding_host(connection));
+                let host = Some(responding_host(connection, std::mem::take(&mut findings.confirmed)));
                 let has_delivered = results.iter().any(AttemptResult::is_delivered);
                 let source =
                     AttemptSource { session: self.session, host, connect_time, transaction_time, final_dot };
@@ -414,19 +414,27 @@ impl Worker<'_> {
     }
 
     /// Spares a host that refuses all mail: another host goes first, or else it is only probed.
-    fn report_refusal(&self, next_hop: &NextHop, connection: &mut Connection) {
+    fn report_refusal(&self, next_hop: &NextHop, connection: &mut Connection, of_account: Option<String>) {
         connection.record_failure();
         connection.needs_new_connection = true;
         let mut scheduler = lock(&self.leadership.scheduler);
         // An unguarded destination may serve other domains, whose mail the host still takes.
-        if connection.has_other_hosts || !next_hop.guarded {
+        if connection.has_other_hosts || !next_hop.guarded && of_account.is_none() {
             return scheduler.answered(self.destination);
         }
         connection.reports_system_failure = true;
-        let why = format!("4.7.0 {} refuses all mail", connection.host.name);
-        let now_ms = self.context.now_ms();
-        let random = clock::random();
-        scheduler.failed_mid_transaction(self.destination, &why, SINGLE_MESSAGE_FAILURES_MAX, now_ms, random);
+        let host = &connection.host.name;
+        let (why, failures_max) = match of_account {
+            Some(reply) => (format!("4.7.0 {host} refuses our account: {reply}"), u32::MAX),
+            None => (format!("4.7.0 {host} refuses all mail"), SINGLE_MESSAGE_FAILURES_MAX),
+        };
+        scheduler.failed_mid_transaction(
+            self.destination,
+            &why,
+            failures_max,
+            self.context.now_ms(),
+            clock::random(),
+        );
     }
 
     fn observer<'n>(&self, next_hop: &'n NextHop) -> Observer<'n> {
@@ -567,7 +575,6 @@ impl Worker<'_> {
     ) -> Option<Retry> {
         let id = message.id;
         assert!(!results.is_empty(), "claimed recipients without a result would never be released");
-        self.keep_rejected(message, &mut results);
         self.results.expire_excess_backscatter(message, attempts, &mut results);
         let next = FollowUp::of(&results, parts);
         // Settle before releasing, so the recipients are never free for another claim.
@@ -660,7 +667,7 @@ impl Worker<'_> {
     }
 }
 
-fn responding_host(connection: &Connection) -> RespondingHost {
+fn responding_host(connection: &Connection, confirmed: Vec<u16>) -> RespondingHost {
     let trust = trust_word(&connection.host.tls_requirement, connection.host.is_proven);
     RespondingHost {
         name: connection.host.name.clone(),
@@ -671,5 +678,6 @@ fn responding_host(connection: &Connection) -> RespondingHost {
         requires_tls: matches!(connection.host.tls_requirement, TlsRequirement::Always(_)),
         retry_with_tls: connection.retry_with_tls,
         reports_system_failure: connection.reports_system_failure,
+        confirmed,
     }
 }

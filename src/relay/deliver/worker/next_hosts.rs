@@ -81,7 +81,7 @@ impl Worker<'_> {
                 connection.note_delivery();
                 let source = AttemptSource {
                     session: self.session,
-                    host: Some(responding_host(&connection)),
+                    host: Some(responding_host(&connection, Vec::new())),
                     connect_time,
                     transaction_time: clock::now().duration_since(started) - connect_time,
                     final_dot,

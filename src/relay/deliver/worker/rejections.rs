@@ -1,6 +1,6 @@
 //! Keeps mail from bouncing while a watched host refuses us altogether, or has just been repaired.
 //!
-//! Customers' hosts are watched, and those of routes with `--wait-if-refused`. The addresses that
+//! A route's hosts are watched, unless it has `--wait-if-refused false`. The addresses that
 //! they have accepted are replicated, so a new leader knows them. Under `.parent` or `*` the option
 //! needs `--to`, and all domains of the route share the addresses.
 //!
@@ -19,17 +19,49 @@ use holdfast_core::queue::Message;
 use holdfast_core::queue::fleet::FleetTable;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_tenancy::last_results::{Watch, listed};
+use holdfast_tenancy::last_results::{Watch, listed, without_addresses};
 
 use super::Worker;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::client::connection::Connection;
 use crate::deliver::client::recipient_probe::denies_client;
-use crate::deliver::client::refusal::{Rejection, Verdict, is_denial};
+use crate::deliver::client::refusal::{Rejection, Verdict, is_denial, refuses_account};
 use crate::deliver::client::transaction_end::Findings;
 use crate::deliver::host::next_hop::{HostSource, NextHop, is_routed};
 
+/// True if a host that accepts `to` must have its table of users. It may know its postmaster without.
+fn is_proof(to: &Mailbox) -> bool {
+    !to.local().eq_ignore_ascii_case("postmaster")
+}
+
 impl Worker<'_> {
+    /// Turns the rejections into deferrals by which a smarthost refuses our account.
+    pub(super) fn note_account_refusal(
+        &self,
+        connection: &Connection,
+        message: &Message,
+        results: &mut [AttemptResult],
+        findings: &mut Findings,
+    ) {
+        let envelope = &message.envelope;
+        let is_smarthost = |recipient: u16| {
+            let queue = lock(&self.context.queue);
+            let own = queue.route(envelope.recipients[usize::from(recipient)].address.domain());
+            let is_any = envelope.outgoing().is_some() || own.is_some_and(|(name, _)| name == "*");
+            let route = queue.routes().get("*").and_then(|entry| entry.route.as_ref());
+            connection.host.is_of_route
+                && is_any
+                && route.is_some_and(|it| !it.hosts.is_empty() && it.wait_if_refused.is_on())
+        };
+        for result in results.iter_mut().filter(|it| it.is_rejected_by_host()) {
+            if refuses_account(&result.diagnostic.text) && is_smarthost(result.recipient) {
+                result.status = DeliveryStatus::Deferred;
+                findings.refuses_all = true;
+                findings.account_refusal = Some(without_addresses(&result.diagnostic.text));
+            }
+        }
+    }
+
     /// Turns the rejections in watched domains into deferrals, unless the host takes other mail.
     pub(super) async fn examine_rejections(
         &self,
@@ -48,11 +80,22 @@ impl Worker<'_> {
             |result: &AttemptResult| &message.envelope.recipients[result.recipient as usize].address;
         let rejected: Vec<&Mailbox> =
             results.iter().filter(|it| it.is_rejected_by_host()).map(address).collect();
+        let is_accepted = |it: &&AttemptResult| {
+            findings.took_recipient
+                && !it.is_rejected_by_host()
+                && !findings.refused_recipients.contains(&it.recipient)
+        };
+        let accepted =
+            Vec::from_iter(results.iter().filter(is_accepted).map(address).filter(|to| is_proof(to)));
         let domains: BTreeSet<&str> = rejected.iter().map(|to| to.domain()).collect();
         for domain in domains {
             let rejections =
                 results.iter_mut().filter(|it| it.is_rejected_by_host() && address(it).domain() == domain);
             let rejections = Vec::from_iter(rejections);
+            let numbers = Vec::from_iter(rejections.iter().map(|it| it.recipient));
+            if accepted.iter().any(|to| to.domain() == domain) {
+                findings.confirmed.extend(&numbers);
+            }
             let known = if is_outgoing { None } else { self.known_addresses(domain) };
             let has_worked = known.is_some() && findings.took_recipient;
             let known =
@@ -78,7 +121,11 @@ impl Worker<'_> {
                 recipients: &recipients,
                 postmaster,
             };
-            let verdict = rejection.judge(connection, is_usable && !connection.needs_new_connection).await;
+            let is_usable = is_usable && !connection.needs_new_connection;
+            let (verdict, taken) = rejection.judge(connection, is_usable).await;
+            if taken.is_some_and(|to| is_proof(&to)) {
+                findings.confirmed.extend(numbers);
+            }
             findings.refuses_all |= verdict == Verdict::Refusing;
             let again = self.context.repeated.defer(verdict, message.id, rejections);
             if !again.is_empty() {

@@ -89,6 +89,14 @@ impl ClientPolicy<'_> {
         has_room.ok_or(RejectReason::Full)
     }
 
+    /// Defers clients that may relay while twice as much mail is rejected as strangers' may be.
+    fn check_rejected_room(&self) -> Result<(), RejectReason> {
+        let used = self.context.intake.queue().rejected_usage(None);
+        let bytes_max = self.context.quarantine_bytes_max.saturating_mul(2);
+        let has_room = used.items == 0 || used.items < self.context.rejected_max && used.bytes < bytes_max;
+        has_room.ok_or(RejectReason::Full)
+    }
+
     /// Checks a routed recipient of a client that may not relay.
     fn check_untrusted(
         &self,
@@ -214,6 +222,8 @@ impl SessionPolicy for ClientPolicy<'_> {
             if is_filtered {
                 filtering::check_recipient(self.context, sender, mailbox)?;
             }
+        } else {
+            self.check_rejected_room()?;
         }
         if let Some(callout) = callout {
             callout.verdict(self.answer.ok_or(RejectReason::NotAsked)?, facts.is_complete)?;

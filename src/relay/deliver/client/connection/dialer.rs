@@ -33,6 +33,7 @@ use crate::deliver::client::credentials::HostCredentials;
 use crate::deliver::client::envelope::Capabilities;
 use crate::deliver::client::remedy::explained;
 use crate::deliver::diagnostic::EnhancedStatus;
+use crate::deliver::diagnostic::LOGIN_REFUSED;
 use crate::deliver::host::candidate::{Host, Hosts};
 use crate::deliver::host::family::OtherFamily;
 use crate::deliver::host::hints::HostHints;
@@ -405,12 +406,8 @@ impl Connection {
             self.send(format!("{line}\r\n").as_bytes()).await?;
             let reply = self.reply(time_limit).await?;
             if reply.code != if n == last { 235 } else { 334 } {
-                // Senders may see the error, so it omits the login name and the host's reply.
-                let host = &self.host.name;
-                let name = &credentials.name;
-                let reply = reply.one_line();
-                tracing::warn!(host, name, reply, "a host does not let us in");
-                return Err(broken(EnhancedStatus::LOGIN_FAILED, format!("{host} does not let us in")));
+                let why = format!("{} {LOGIN_REFUSED}: {}", self.host.name, reply.shortened().one_line());
+                return Err(broken(EnhancedStatus::LOGIN_FAILED, why));
             }
         }
         Ok(())
