@@ -58,7 +58,7 @@ pub(super) struct MessageSelection {
     #[arg(long, value_name = "SIZE")]
     smaller_than: Option<String>,
     /// Messages in this state: deferred (an attempt failed temporarily), held (on hold, paused, or
-    /// without a route or a fleet's lease), rejected (kept by `--keep-rejected`), stranded (awaiting
+    /// without a route or a fleet's lease), rejected (kept until a retry), stranded (awaiting
     /// takeover), or active (all others, even if their host is down)
     #[arg(long)]
     state: Option<String>,

@@ -1,7 +1,7 @@
 //! Pure. The latest results of a domain's mail, replicated so that every node and leader has them.
 //!
-//! Customers' domains have last results, and routes unless they refuse to wait. These records describe
-//! mail, so they belong in no backup.
+//! Customers' domains have last results, and so do routes that wait if refused. These records
+//! describe mail, so they belong in no backup.
 //!
 //! | record | written by | read by |
 //! | --- | --- | --- |

@@ -1,7 +1,7 @@
 //! Pure. The mail that waits or is rejected under each of the operator's routes, and when it ends.
 //!
 //! No customer looks after this mail. Rejected mail for domains without a route counts under `*`.
-//! Mail that waits for their MX is left out: its server is a stranger's, and its sender will be told.
+//! Mail that waits for their MX is left out, because that server is a stranger's.
 
 use std::collections::BTreeMap;
 

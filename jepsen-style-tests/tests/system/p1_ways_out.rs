@@ -79,7 +79,8 @@ fn postfix(port: u16, next: &Customer, settings: &str) -> Option<Postfix> {
 
 #[test]
 fn p1_all_mail_waits_for_a_smarthost_that_refuses_the_account() {
-    let (port, world) = (free_port(), Customer::start());
+    let port = free_port();
+    let world = Customer::start();
     let reply = "550 5.4.5 This account has sent too much today";
     let refusal = format!("smtpd_end_of_data_restrictions = check_client_access static:{{{reply}}}");
     let Some(provider) = postfix(port, &world, &refusal) else { return };
@@ -101,7 +102,9 @@ fn p1_all_mail_waits_for_a_smarthost_that_refuses_the_account() {
 
 #[test]
 fn p1_a_server_that_has_lost_its_users_bounces_nothing() {
-    let (port, mailboxes, senders) = (free_port(), Customer::start(), Customer::start());
+    let port = free_port();
+    let mailboxes = Customer::start();
+    let senders = Customer::start();
     let users = |all: &str| {
         format!(
             "mynetworks = 192.0.2.1\nrelay_domains = clinic.example\nrelay_recipient_maps = inline:{{postmaster@clinic.example=x{all}}}"
@@ -140,7 +143,8 @@ fn p1_a_server_that_has_lost_its_users_bounces_nothing() {
 
 #[test]
 fn p1_mail_outlasts_a_bounce_that_fails_or_has_nobody_to_go_to() {
-    let (server, senders) = (Customer::start(), Customer::start());
+    let server = Customer::start();
+    let senders = Customer::start();
     let nodes = start("");
     nodes.route_bouncing("far.example", server.address());
     nodes.route("clinic.example", senders.address());
@@ -175,7 +179,8 @@ fn p1_mail_outlasts_a_bounce_that_fails_or_has_nobody_to_go_to() {
 
 #[test]
 fn p1_kept_mail_ends_only_after_the_postmaster_was_told() {
-    let (server, office) = (Customer::start(), Customer::start());
+    let server = Customer::start();
+    let office = Customer::start();
     let nodes = start("postmaster_notice = \"1s\"");
     nodes.set_route("clinic.example", &["--to", server.address(), "--lifetime", "4s"]);
     nodes.route("office.example", office.address());
@@ -203,7 +208,8 @@ fn p1_kept_mail_ends_only_after_the_postmaster_was_told() {
 
 #[test]
 fn an_author_hears_at_once_of_a_rejection_and_the_postmaster_of_the_outage() {
-    let (server, office) = (Customer::start(), Customer::start());
+    let server = Customer::start();
+    let office = Customer::start();
     let nodes = start("postmaster_notice = \"1s\"");
     nodes.route("clinic.example", server.address());
     nodes.route("office.example", office.address());
@@ -218,7 +224,8 @@ fn an_author_hears_at_once_of_a_rejection_and_the_postmaster_of_the_outage() {
 
 #[test]
 fn neither_a_wrong_host_nor_an_old_file_gets_the_waiting_mail() {
-    let (wrong, right) = (Customer::start(), Customer::start());
+    let wrong = Customer::start();
+    let right = Customer::start();
     wrong.set_refusal("RCPT", Some("554 5.7.1 Relay access denied"));
     let nodes = start("");
     nodes.route("clinic.example", "127.0.0.1:1");
@@ -249,7 +256,8 @@ fn neither_a_wrong_host_nor_an_old_file_gets_the_waiting_mail() {
 
 #[test]
 fn p8_a_flood_has_bounded_room_and_takes_nobodys_bounce() {
-    let (server, world) = (Customer::start(), Customer::start());
+    let server = Customer::start();
+    let world = Customer::start();
     let nodes = start("messages_max = 200\nnotices_max = 10");
     nodes.route("clinic.example", server.address());
     nodes.route("*", world.address());

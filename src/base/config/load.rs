@@ -203,7 +203,7 @@ mod tests {
             (within("relay_networks = [\"[::ffff:127.0.0.0]/104\"]"), "ffff", "only the IPv4 network"),
             (within("relay_networks = [\"!10.0.0.1\"]"), "!10", "is an exclusion"),
             (within("max_sessions_per_client = 0"), "per_client = 0", "for no limit"),
-            (within("soft_bounce = yes"), "soft_bounce", "--wait-if-refused"),
+            (within("soft_bounce = yes"), "soft_bounce", "keep rejected mail"),
             (within("submission = yes"), "= yes", "write true or false"),
             (within("reverse_dns = no"), "= no", "reverse_dns = true"),
             (within("mynetworks = 127.0.0.0/8 [::1]/128"), "mynetworks =", "set relay_networks"),

@@ -43,7 +43,7 @@ pub(super) const COUNTERPARTS: &[(&[&str], &str)] = &[
         &["relay_domains", "transport_maps"],
         "run `holdfast route set DOMAIN --to HOST` for each domain to which anybody may send",
     ),
-    (&["soft_bounce"], "run `holdfast route set DOMAIN --wait-if-refused --keep-rejected`"),
+    (&["soft_bounce"], "leave it out, because routes keep rejected mail by default"),
     (&["relay_recipient_maps"], "run `holdfast mailbox load DOMAIN FILE`"),
     (&["recipient_delimiter"], "run `holdfast route set DOMAIN --subaddress-delimiter +`"),
     (&["default_destination_rate_delay"], "run `holdfast route set DOMAIN --max-rate 10/s`"),

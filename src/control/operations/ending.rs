@@ -1,6 +1,6 @@
 //! Finds the mail of the operator's routes that nears the end of its time.
 //!
-//! The postmaster's notice of it may wait behind the same fault, so `status` and the metrics say it too.
+//! The postmaster's notice may wait behind the same fault, so `status` and the metrics say it too.
 
 use holdfast_base::clock;
 use holdfast_base::sync::lock;

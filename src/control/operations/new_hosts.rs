@@ -8,6 +8,7 @@ use holdfast_core::text::counted;
 use holdfast_relay::deliver::client::recipient_probe::Doubt;
 use holdfast_relay::deliver::host::candidate::ResolveError;
 use holdfast_relay::deliver::host::next_hop::next_hop_under;
+use holdfast_tenancy::route_advice::is_turned_away;
 use tokio::time::timeout;
 
 use super::context::Operations;
@@ -43,6 +44,7 @@ impl Operations {
         let tried = Box::pin(self.try_hosts(&domain, &target, Way::Direct, Purpose::NewHosts, None));
         let refusal = match timeout(TEST_TIMEOUT, tried).await {
             Ok(Ok(Err(ResolveError::Failed(why)))) => Some(why.text),
+            Ok(Ok(Err(ResolveError::Temporary(why)))) => Some(why.text).filter(|it| is_turned_away(it)),
             Ok(Ok(Ok(doubt))) => doubt.and_then(Doubt::into_reply).filter(|reply| reply.starts_with('5')),
             _ => None,
         };

@@ -70,6 +70,8 @@ const WOULD_LOOP: &str = "this relay is preferred to it, or as much: mail would 
 enum Asked {
     /// Addresses that the host took before.
     Taken(Vec<Mailbox>),
+    /// Addresses that a new host should know, because the former took them or mail waits for them.
+    Expected(Vec<Mailbox>),
     /// A waiting or listed recipient or the postmaster, whom the host may not know.
     Unproven(Mailbox),
     /// No recipient, because the domain is made up or the host is a stranger's. Only senders are tried.
@@ -85,6 +87,7 @@ impl Asked {
         let reply = answers.obstacle().filter(|_| answers.is_refused)?;
         match self {
             Asked::Taken(_) => Some(ConnectionError::refuses_all(&reply)),
+            Asked::Expected(_) => Some(ConnectionError::denies_client(&reply)),
             Asked::Unproven(_) | Asked::Senders => {
                 answers.denies_client.then(|| ConnectionError::denies_client(&reply))
             }
@@ -338,7 +341,7 @@ impl Operations {
             let queue = lock(&self.queue);
             let mut known = if let Some(Asked::Taken(taken)) = usual { taken } else { Vec::new() };
             known.extend(listed(&queue, domain, 1).into_iter().chain(waiting_recipient(&queue, domain)));
-            usual = (!known.is_empty()).then_some(Asked::Taken(known));
+            usual = (!known.is_empty()).then_some(Asked::Expected(known));
         }
         Questions { usual, for_report: is_report.then(|| postmaster.map_or(Asked::Senders, Asked::Unproven)) }
     }
@@ -370,7 +373,9 @@ impl Operations {
     /// Asks the host, as far as RCPT.
     async fn ask(&self, connection: &mut Connection, asked: &Asked) -> ProbeResult {
         let (recipients, postmaster) = match asked {
-            Asked::Taken(taken) => (&taken[..], taken.first().and_then(|it| postmaster_of(it.domain()).ok())),
+            Asked::Taken(taken) | Asked::Expected(taken) => {
+                (&taken[..], taken.first().and_then(|it| postmaster_of(it.domain()).ok()))
+            }
             Asked::Senders => (&[][..], None),
             Asked::Unproven(address) => (&[][..], Some(address.clone())),
         };

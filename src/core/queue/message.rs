@@ -221,8 +221,8 @@ tagged! {
         1015 rejected_after_ms: BTreeMap<u16, u64>,
         /// True for a bounce that the failed recipients await.
         1016 is_awaited: bool,
-        /// True for a DSN to a client that may relay, which is therefore no backscatter.
-        1017 is_for_client: bool,
+        /// True for the mail of a client that may relay, and for the DSNs about it.
+        1017 is_of_client: bool,
     }
 }
 
@@ -428,6 +428,16 @@ impl Envelope {
         self.sender.0.is_some() && self.dsn(recipient).wants_failure()
     }
 
+    /// True if the sender gets a delay DSN when this recipient is rejected and kept.
+    pub fn reports_rejection(&self, recipient: u16) -> bool {
+        let Extensions { tagged, submitter, delay_reported, .. } = &self.extensions;
+        let has_login = submitter.as_ref().is_some_and(|it| it.user.is_some());
+        self.sender.0.is_some()
+            && (tagged.is_sender_verified || tagged.is_submitted || tagged.is_of_client || has_login)
+            && self.dsn(recipient).notify.is_none_or(|it| it.delay)
+            && !delay_reported.contains(&recipient)
+    }
+
     /// Returns the class under which the quarantine's lists show a recipient, if they do.
     pub fn listed_class(&self, recipient: u16) -> Option<Class> {
         let judged = self.judged(recipient)?;
@@ -496,6 +506,11 @@ impl Envelope {
     /// True for a DSN that this service has written. Those of others have a submitter.
     pub fn is_own_dsn(&self) -> bool {
         self.is_dsn(0) && self.recipients[0].relay_allowed && self.extensions.submitter.is_none()
+    }
+
+    /// True for such a DSN to a client that may relay, which is no backscatter.
+    pub fn is_dsn_for_client(&self) -> bool {
+        self.extensions.tagged.is_of_client && self.is_own_dsn()
     }
 
     /// Returns the effective TLS requirement. A DSN does not insist on REQUIRETLS (RFC 8689 §5).

@@ -1,4 +1,4 @@
-//! Pure. The rejected or the bouncing recipients of one store, by domain. Each node derives it from its rows.
+//! Pure. The rejected or the bouncing recipients of one store, by domain, derived from its rows.
 //!
 //! Customers' outgoing mail is listed under `*`, because the recipient's domain has no say in it.
 

@@ -51,6 +51,18 @@ pub struct Dsn {
 pub const REPLY_BYTES_MAX: usize = 500;
 
 impl RecipientOutcome {
+    /// True if the sender wants a DSN for this outcome. `envelope` is the state before it applies.
+    pub(super) fn is_reported(&self, envelope: &Envelope) -> bool {
+        let dsn = envelope.dsn(self.recipient);
+        match self.status {
+            DeliveryStatus::Failed | DeliveryStatus::Expired => dsn.wants_failure(),
+            DeliveryStatus::Delivered => dsn.wants_success(),
+            DeliveryStatus::Delayed => !envelope.extensions.delay_reported.contains(&self.recipient),
+            DeliveryStatus::Kept => envelope.reports_rejection(self.recipient),
+            DeliveryStatus::Deferred | DeliveryStatus::Removed => false,
+        }
+    }
+
     /// True if the recipient has failed or expired.
     pub(super) fn is_failure(&self) -> bool {
         matches!(self.status, DeliveryStatus::Failed | DeliveryStatus::Expired)

@@ -60,32 +60,6 @@ impl Queue {
         self.tags().contains(&BOUNCES_TAG)
     }
 
-    /// True if the sender gets a delay DSN when this recipient is rejected and kept.
-    pub fn reports_rejection(&self, envelope: &Envelope, recipient: u16) -> bool {
-        let extensions = &envelope.extensions;
-        let has_login = extensions.submitter.as_ref().is_some_and(|it| it.user.is_some());
-        let may_relay = self.awaits_bounces() && envelope.recipients[usize::from(recipient)].relay_allowed;
-        envelope.sender.0.is_some()
-            && (extensions.tagged.is_sender_verified
-                || extensions.tagged.is_submitted
-                || has_login
-                || may_relay)
-            && envelope.dsn(recipient).notify.is_none_or(|it| it.delay)
-            && !extensions.delay_reported.contains(&recipient)
-    }
-
-    /// True if the sender wants a DSN for `outcome`. `envelope` is the state before it applies.
-    fn is_reported(&self, outcome: &RecipientOutcome, envelope: &Envelope) -> bool {
-        let dsn = envelope.dsn(outcome.recipient);
-        match outcome.status {
-            DeliveryStatus::Failed | DeliveryStatus::Expired => dsn.wants_failure(),
-            DeliveryStatus::Delivered => dsn.wants_success(),
-            DeliveryStatus::Delayed => !envelope.extensions.delay_reported.contains(&outcome.recipient),
-            DeliveryStatus::Kept => self.reports_rejection(envelope, outcome.recipient),
-            DeliveryStatus::Deferred | DeliveryStatus::Removed => false,
-        }
-    }
-
     /// Returns the age of `message`, if all members can store it as that of a rejection.
     pub(super) fn age_to_note(&self, message: &Message) -> Option<u64> {
         self.awaits_bounces().then(|| self.now().0.saturating_sub(message.born().0))
@@ -107,7 +81,7 @@ impl Queue {
         for outcome in outcomes.into_iter().filter(|_| !is_repeated) {
             let Some(message) = self.messages.get(outcome.id)? else { continue };
             if outcome.applies_to(&message.envelope) {
-                let is_reported = self.is_reported(&outcome, &message.envelope);
+                let is_reported = outcome.is_reported(&message.envelope);
                 reported = reported.or(is_reported.then_some(message.id));
                 self.apply_outcome(message, outcome, is_reported, awaited, erase)?;
             }

@@ -52,6 +52,8 @@ pub(super) fn envelope(
     extensions.tagged.owners.extend(owners);
     extensions.tagged.is_submitted =
         client.submits(context, transaction) && context.intake.queue().tags().contains(&SUBMITTED_TAG);
+    extensions.tagged.is_of_client =
+        client.is_author(context, transaction) && context.intake.queue().awaits_bounces();
     let recipient = |accepted: &AcceptedRecipient| {
         Recipient::new(accepted.mailbox.clone(), accepted.right != RelayRight::Route)
     };

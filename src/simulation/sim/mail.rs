@@ -143,6 +143,8 @@ pub struct Ledger {
     pub repeated: BTreeMap<u64, BTreeSet<u64>>,
     /// By message and recipient: the id of the notice that told of it.
     notices: BTreeMap<(u64, String), String>,
+    /// True if the clients may not relay, so that their bounces for unknown recipients may fail.
+    pub are_clients_strangers: bool,
     /// By message: the id of the bounce that its sender's server refuses.
     refused_bounces: BTreeMap<u64, String>,
     /// What must never be.
@@ -184,6 +186,7 @@ impl Ledger {
             last_peer: BTreeMap::new(),
             repeated: BTreeMap::new(),
             notices: BTreeMap::new(),
+            are_clients_strangers: false,
             refused_bounces: BTreeMap::new(),
             wrong: Vec::new(),
             ambiguous: 0,
@@ -309,7 +312,8 @@ impl Ledger {
     /// True if the senders' server refuses this notice, as it does the first bounce of every third message.
     pub fn refuses_bounce(&mut self, octets: &[u8]) -> bool {
         let text = String::from_utf8_lossy(octets);
-        let number = number_of(octets).filter(|it| it.is_multiple_of(3) && is_bounce(&text));
+        let number = number_of(octets)
+            .filter(|it| it.is_multiple_of(3) && is_bounce(&text) && !self.are_clients_strangers);
         let id = message_id(&text);
         number.is_some_and(|number| *self.refused_bounces.entry(number).or_insert(id.clone()) == id)
     }

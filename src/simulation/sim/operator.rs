@@ -16,15 +16,16 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// Rejections of an unknown recipient after which the operator believes them.
 const REJECTIONS_MAX: u32 = 3;
 
-/// Returns the act that is due for `item`. People decide about judged mail.
+/// Returns the act that is due for `item`. People decide about the mail that they have released.
 fn act_for(queue: &Queue, item: ItemId) -> Option<QuarantineAct> {
     let message = queue.message(item.message).filter(|it| !queue.is_stranded(it))?;
     let envelope = &message.envelope;
-    let is_hopeless = is_refused(&envelope.recipients[usize::from(item.recipient)].address.to_string())
+    let address = &envelope.recipients[usize::from(item.recipient)].address;
+    let is_hopeless = is_refused(&address.to_string())
         && envelope.rejection_count(item.recipient) >= REJECTIONS_MAX
         && !envelope.has_failed_bounce(item.recipient);
     let act = if is_hopeless { QuarantineAct::Return } else { QuarantineAct::Recover };
-    (envelope.is_kept(item.recipient) && envelope.listed_class(item.recipient).is_none()).then_some(act)
+    (envelope.is_kept(item.recipient) && address.local() != "wanted").then_some(act)
 }
 
 /// Acts whenever this node leads.

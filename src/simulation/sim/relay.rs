@@ -280,6 +280,7 @@ impl Files {
             if config.fleet.listen.is_none() && !has_operations || id <= NODES && is_first_start {
                 tokio::spawn(routes(cluster.clone()));
             }
+            lock(&ledger).are_clients_strangers = config.smtp.relay_networks.is_empty();
             if lock(&ledger).outgoing.is_some() {
                 tokio::spawn(submitters::run(cluster.clone(), relay.intake_and_delivery().0, ledger.clone()));
             }

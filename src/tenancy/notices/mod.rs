@@ -1,4 +1,4 @@
-//! Tells customers and the postmaster of outages, rejected mail and planned addresses, by mail and by webhook.
+//! Tells customers and the postmaster of outages and kept mail, by mail and by webhook.
 //!
 //! A notice commits with the record that says that it was given, so no leader's death loses or
 //! repeats one. Notices name domains, reasons and counts, and never a recipient.

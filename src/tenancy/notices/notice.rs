@@ -398,7 +398,7 @@ fn quarantine_text(counts: &[(String, u64)]) -> String {
     format!(
         "The filter has quarantined this mail, and nobody else is told of it. It is erased at the end of its \
          route's quarantine days.\n\n{}\nTo see it:\n  holdfast quarantine list\n\n\
-         To deliver a message:\n  holdfast quarantine recover ID\n",
+         To deliver a message:\n  holdfast quarantine release ID\n",
         String::from_iter(counts.iter().take(DOMAINS_MAX).map(line))
     )
 }

@@ -1,4 +1,4 @@
-//! Pure. Tells the postmaster of the operator's routes what a customer's contacts are told of theirs.
+//! Pure. Tells the postmaster of the operator's routes what customers are told of their domains.
 //!
 //! | the postmaster hears of | first | again |
 //! | --- | --- | --- |

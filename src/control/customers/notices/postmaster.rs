@@ -1,4 +1,4 @@
-//! The primary's leader tells the postmaster of the mail that waits or is kept under the operator's routes.
+//! The primary's leader tells the postmaster of waiting and kept mail under the operator's routes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -217,7 +217,7 @@ pub fn is_backscatter(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
     let is_unknown = |to: &Recipient| !is_routed(queue, to.address.domain());
     envelope.is_dsn(number)
         && envelope.outgoing().is_none()
-        && !envelope.extensions.tagged.is_for_client
+        && !envelope.is_dsn_for_client()
         && envelope.recipients.get(number as usize).is_some_and(is_unknown)
 }
 
@@ -253,7 +253,7 @@ pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<Next
             target.guarded = true;
             target.destination += GUARDED_LABEL;
         }
-        if has_null_sender && !envelope.extensions.tagged.is_for_client {
+        if has_null_sender && !envelope.is_dsn_for_client() {
             target.destination += BACKSCATTER_SUFFIX;
         }
     }

@@ -1,4 +1,4 @@
-//! Decides what becomes of a recipient that has failed or expired. The first row that applies counts.
+//! Decides the fate of a recipient that has failed or expired. The first row that applies counts.
 //!
 //! | the recipient | |
 //! | --- | --- |
@@ -11,7 +11,7 @@
 //! | has a sender to whom a bounce can be written | awaits that bounce |
 //! | any other | is kept as rejected |
 //!
-//! The mail of the operator's own clients always has room, because they are deferred before it runs out.
+//! The operator's own clients always find room, because they are deferred before it runs out.
 
 use holdfast_base::clock;
 use holdfast_core::queue::quarantine::charge;
@@ -80,8 +80,11 @@ pub(crate) fn is_from_stranger(message: &Message, recipient: u16, postmaster: &s
     let to = &envelope.recipients[usize::from(recipient)];
     let is_forwarded = envelope.outgoing().is_some() && envelope.sender.0.as_ref().is_some_and(srs::has_form);
     let is_return = envelope.sender.0.is_none() && envelope.extensions.guarded;
-    // Beside those, the postmaster is the only recipient without a route that untrusted clients can reach.
-    is_forwarded || is_return || !to.relay_allowed || to.address.to_string().eq_ignore_ascii_case(postmaster)
+    // Mail from before an upgrade has no mark. Beside a returning bounce, only mail to the postmaster
+    // needs neither a route nor the right to relay.
+    let was_relayed =
+        || to.relay_allowed && !is_return && !to.address.to_string().eq_ignore_ascii_case(postmaster);
+    is_forwarded || !(envelope.extensions.tagged.is_of_client || was_relayed())
 }
 
 /// True if somebody who could save a rejected recipient was told of it, and has had time to act.

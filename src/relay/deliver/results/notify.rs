@@ -120,7 +120,7 @@ impl Notifier {
             self.compose(action, &recipients, message, sender, returns_content, required_tls);
         let tagged = &mut dsn.envelope.extensions.tagged;
         tagged.is_awaited = is_awaited;
-        tagged.is_for_client = !is_for_stranger && lock(&self.context.queue).awaits_bounces();
+        tagged.is_of_client = !is_for_stranger && lock(&self.context.queue).awaits_bounces();
         let kind = match action {
             DsnAction::Failed => NoticeKind::NonDelivery,
             DsnAction::Relayed | DsnAction::Delivered => NoticeKind::Success,

@@ -167,7 +167,7 @@ impl Results {
                     .queue_seconds
                     .observe(clock::unix_s().saturating_sub(message.envelope.arrival_unix_s) as f64);
             }
-            let action = self.dsn_action(message, &result, source);
+            let action = dsn_action(message, &result, source);
             by_action
                 .entry(action.map(|it| (it, awaited.contains(&result.recipient))))
                 .or_default()
@@ -215,30 +215,25 @@ impl Results {
             }
         }
     }
+}
 
-    /// Returns the kind of DSN that `result` calls for. [`Notifier::make_dsn`] may still suppress it.
-    fn dsn_action(
-        &self,
-        message: &Message,
-        result: &AttemptResult,
-        source: &AttemptSource,
-    ) -> Option<DsnAction> {
-        let host = source.host.as_ref();
-        let host_notifies = host.is_some_and(|host| host.offers_dsn);
-        match result.status {
-            DeliveryStatus::Failed | DeliveryStatus::Expired => Some(DsnAction::Failed),
-            DeliveryStatus::Delayed => Some(DsnAction::Delayed),
-            DeliveryStatus::Kept => lock(&self.context.queue)
-                .reports_rejection(&message.envelope, result.recipient)
-                .then_some(DsnAction::Kept),
-            DeliveryStatus::Delivered
-                if !host_notifies && message.envelope.dsn(result.recipient).wants_success() =>
-            {
-                // Only a mail store makes the final delivery.
-                let is_store = host.is_some_and(|host| host.protocol == Protocol::Lmtp);
-                Some(if is_store { DsnAction::Delivered } else { DsnAction::Relayed })
-            }
-            DeliveryStatus::Delivered | DeliveryStatus::Deferred | DeliveryStatus::Removed => None,
+/// Returns the kind of DSN that `result` calls for. [`Notifier::make_dsn`] may still suppress it.
+fn dsn_action(message: &Message, result: &AttemptResult, source: &AttemptSource) -> Option<DsnAction> {
+    let host = source.host.as_ref();
+    let host_notifies = host.is_some_and(|host| host.offers_dsn);
+    match result.status {
+        DeliveryStatus::Failed | DeliveryStatus::Expired => Some(DsnAction::Failed),
+        DeliveryStatus::Delayed => Some(DsnAction::Delayed),
+        DeliveryStatus::Kept => {
+            message.envelope.reports_rejection(result.recipient).then_some(DsnAction::Kept)
         }
+        DeliveryStatus::Delivered
+            if !host_notifies && message.envelope.dsn(result.recipient).wants_success() =>
+        {
+            // Only a mail store makes the final delivery.
+            let is_store = host.is_some_and(|host| host.protocol == Protocol::Lmtp);
+            Some(if is_store { DsnAction::Delivered } else { DsnAction::Relayed })
+        }
+        DeliveryStatus::Delivered | DeliveryStatus::Deferred | DeliveryStatus::Removed => None,
     }
 }

@@ -50,7 +50,7 @@ relay/deliver/worker/claims KEEPALIVE | Time that an idle connection stays open 
     mail waits for a connection
 relay/schedule/scheduler/mod FURTHER_MIN | Connections besides each destination's first | Mail waits, \
     unless half of `max_connections` is more
-relay/deliver/results/settle REPLY_BYTES_MAX | Stored length of a host's reply | It is cut
+core/queue/settlement REPLY_BYTES_MAX | Stored length of a host's reply | It is cut
 core/queue/dsn WHOLE_BYTES_MAX | Message that a bounce returns whole | Only its header is returned
 core/queue/dsn HEADER_BYTES_MAX | Header that a bounce returns | It is cut
 relay/deliver/results/delay_notices MESSAGES_MAX | Messages that await a delay DSN | Further senders get none";
