@@ -2,9 +2,11 @@
 
 use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
 use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{programs, wait_for};
 
 use super::tools::{Operator, send};
+use crate::common::tools::said;
 use crate::tools::monitoring::{Prometheus, assert_dashboard_and_manual};
 
 const CONFIG: &str = include_str!("../../../../config/monitoring/prometheus-fleet.yml");
@@ -78,4 +80,34 @@ fn each_fault_of_a_fleet_raises_its_alert() {
     fleet.take_over("lv", "la");
     wait_alerts(&prometheus, "DatacenterLost", "StandingAlone MailUncopied");
     prometheus.wait("holdfast_fleet_adopted_messages_total{datacenter='lv'} == 2");
+}
+
+#[test]
+fn mail_that_nears_its_end_in_a_replica_fails_the_check_and_the_postmaster_hears_of_it() {
+    let server = Customer::start();
+    let office = Customer::start();
+    let edit = |_: &str, _, text: String| {
+        let text = Vec::from_iter(text.lines().filter(|it| !it.starts_with("postmaster "))).join("\n") + "\n";
+        text.replace("[queue]\n", "[queue]\npostmaster_notice = \"1s\"\n")
+            .replace("[smtp]\n", "[smtp]\npostmaster = \"ops@test.example\"\n")
+    };
+    let fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_edit(edit));
+    office.set_down(true);
+    fleet.route("test.example", office.address());
+    fleet.run("la", &format!("route set clinic.example --to {} --lifetime 4s", server.address()));
+    fleet.wait_well();
+    let mut client = Client::connect(1, &fleet.nodes("lv").smtp(1)).unwrap();
+    for line in ["MAIL FROM:<>", "RCPT TO:<no@clinic.example>", "DATA", "Subject: a test\r\n\r\ntext\r\n."] {
+        assert!(client.say(&format!("{line}\r\n")).unwrap() < 400, "{line}: {}", client.text());
+    }
+    wait_for("a failing check", PATIENCE, || {
+        let check = fleet.ask("la", "fleet status --check");
+        !check.status.success()
+            && said(&check).contains("of lv: rejected mail under the route clinic.example")
+    });
+    office.set_down(false);
+    wait_for("the end of the mail", PATIENCE, || fleet.nodes("lv").queued() == Some(0));
+    let mut notices = office.taken().into_iter().map(|it| String::from_utf8_lossy(&it.octets).into_owned());
+    assert!(notices.any(|it| it.contains("rejected mail for clinic.example")));
+    fleet.wait_well();
 }

@@ -15,8 +15,8 @@ use super::facts::{ClusterFacts, JOBS_NOTE, NOTE};
 use crate::operations::audit_recorder::Scope;
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
-use crate::operations::fleet_health;
 use crate::operations::node_status::NodeStatus;
+use crate::operations::{ending, fleet_health};
 
 /// Pause between two looks at the members.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -108,6 +108,9 @@ impl Operations {
                 "its drain is unfinished, and its datacenter takes no mail; drain it again, or open it";
             facts.problems.insert(text.into(), vec![self.cluster.id()]);
         }
+        drop(queue);
+        let endings = ending::lines(&self.endings(), false);
+        facts.problems.extend(endings.into_iter().map(|line| (line, vec![self.cluster.id()])));
         facts
     }
 
