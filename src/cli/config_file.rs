@@ -24,7 +24,7 @@ use toml::{Spanned, Value};
 use super::parse::{rate_limit, route_host};
 
 const HEAD: &str = "# The configuration of a Holdfast cluster. `holdfast apply` makes the cluster match this file,\n\
-                    # and removes what it lacks.\n";
+                    # and removes what it lacks, except pauses.\n";
 
 /// The content of a file, or of a cluster, with all names in normal form.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -127,7 +127,8 @@ impl Customer {
         };
     }
 
-    /// Refuses the first bounce of every other sender from now on.
+    /// Refuses the first bounce of every other sender from now on. It takes those for unknown
+    /// recipients, which P1 lets fail if a stranger has sent the mail.
     pub fn refuse_some_bounces(&self) {
         self.shared.refuses_bounces.store(true, Ordering::SeqCst);
     }
@@ -295,6 +296,7 @@ fn take(
     let is_refused_bounce = || {
         shared.refuses_bounces.load(Ordering::SeqCst)
             && is_bounce(&octets)
+            && !String::from_utf8_lossy(&octets).contains("\r\nStatus: 5.1.1\r\n")
             && digest(first.as_bytes()).is_multiple_of(2)
             && tried(shared, &first) <= 1
     };

@@ -14,6 +14,9 @@ use crate::machines::hosts::Hosts;
 use crate::scratch::Scratch;
 use crate::tools::{draw_from_lane, is_installed, program, runs_as_root, signal, wait_for, waited};
 
+/// The line of each node file that keeps the postmaster's notices out of the counts of mail.
+pub const QUIET_POSTMASTER: &str = "postmaster_notice = \"1d\"\n";
+
 /// The options of a route under which every 5xx reply bounces at once.
 pub const BOUNCING: [&str; 4] = ["--keep-rejected", "false", "--wait-if-refused", "false"];
 
@@ -107,7 +110,7 @@ impl Nodes {
     /// # Panics
     /// If `init` fails.
     pub fn prepare_by(program: &Path) -> Nodes {
-        Nodes::prepare_some(3, free_base_port(), program.into(), |_, text| text)
+        Nodes::prepare_some(3, free_base_port(), program.into(), |_, text| text.replace(QUIET_POSTMASTER, ""))
     }
 
     /// Files for three nodes from `init --domain` with further `words`. Each file ends with `more`.
@@ -217,7 +220,7 @@ impl Nodes {
             let file = dir.path().join(format!("node-{id}.toml"));
             let mut text = std::fs::read_to_string(&file).expect("init wrote it");
             text += &format!(
-                "\n[queue]\nerase_within = \"3s\"\naccept_timeout = \"5s\"\n\n[delivery]\nretry_min = \"1s\"\n\
+                "\n[queue]\nerase_within = \"3s\"\naccept_timeout = \"5s\"\n{QUIET_POSTMASTER}\n[delivery]\nretry_min = \"1s\"\n\
                  retry_max = \"2s\"\nprobe_min = \"250ms\"\nprobe_max = \"500ms\"\n\n\
                  [storage]\nyoung_horizon = \"500ms\"\nsegment_bytes = \"8MiB\"\nreserve_bytes = \"16MiB\"\n\n[log]\noutput = \"node-{id}.maillog\"\n"
             );
@@ -331,6 +334,13 @@ impl Nodes {
     pub fn start_all(customer: &str) -> Nodes {
         let nodes = Nodes::start_with(|_, text| text);
         nodes.route("test.example", customer);
+        nodes
+    }
+
+    /// The same with a route under which every 5xx reply bounces at once.
+    pub fn start_bouncing(customer: &str) -> Nodes {
+        let nodes = Nodes::start_with(|_, text| text);
+        nodes.route_bouncing("test.example", customer);
         nodes
     }
 
@@ -589,6 +599,11 @@ impl Nodes {
     /// If the command fails.
     pub fn route_bouncing(&self, domain: &str, to: &str) {
         self.set_route(domain, &[&["--to", to], &BOUNCING[..]].concat());
+    }
+
+    /// Has every 5xx reply bounce at once under an existing route.
+    pub fn stop_keeping(&self, domain: &str) {
+        self.set_route(domain, &BOUNCING);
     }
 
     /// Returns the rejected mail to its senders, as an operator would whose server does not want it.

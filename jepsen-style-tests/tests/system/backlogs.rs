@@ -33,7 +33,7 @@ fn send(nodes: &Nodes, domain: &str, names: &[String]) {
 
 /// Queues a message for each name, and then routes them all to `address`.
 fn release_backlog(nodes: &Nodes, domain: &str, names: &[String], address: &str) {
-    nodes.route(domain, "127.0.0.1:1");
+    nodes.route_bouncing(domain, "127.0.0.1:1");
     send(nodes, domain, names);
     nodes.route(domain, address);
 }

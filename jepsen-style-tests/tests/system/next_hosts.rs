@@ -108,7 +108,7 @@ fn the_log_has_the_words_of_a_malformed_reply() {
         let (address, _) =
             host("250 odd.example\r\n", move |_, line| if is_stage(line) { reply } else { good(line) });
         let to = format!("r@d{number}.example");
-        nodes.route(&to[2..], &address);
+        nodes.route_bouncing(&to[2..], &address);
         send(&nodes, "one", &[&to]);
         wait_logged(&nodes, &[&to, words[0], words[1]]);
     }

@@ -137,7 +137,7 @@ fn p8_a_message_comes_back_once_however_many_refuse_it() {
     // Who may send anywhere may name so many at once.
     let relays = "[smtp]\nrelay_networks = [\"127.0.0.0/8\"]";
     let nodes = Nodes::start_with(|_, text| text.replace("[smtp]", relays));
-    nodes.route("test.example", customer.address());
+    nodes.route_bouncing("test.example", customer.address());
     nodes.wait_level(4);
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
     let to: Vec<String> = (0..500).map(|n| format!("<bounce{n}@test.example>")).collect();
@@ -165,7 +165,7 @@ fn p8_notices_that_nobody_takes_are_few() {
     let Some(knot) = Knot::start("living A 127.0.0.2\ndead A 127.0.0.9\n") else { return };
     let dns = format!("\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n", knot.address());
     let nodes = Nodes::start_with(|_, text| text.replace("[queue]\n", "[queue]\nnotices_max = 4\n") + &dns);
-    nodes.route("test.example", customer.address());
+    nodes.route_bouncing("test.example", customer.address());
     nodes.wait_level(4);
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
     let mut refused = |sender: &str| send(&mut client, sender, &["<bounce@test.example>"], MAIL);
@@ -223,8 +223,7 @@ fn mail_beyond_ascii_goes_where_it_is_taken() {
     customer.set_offers(&["SMTPUTF8"]);
     let nodes =
         Nodes::start_with(|_, text| text.replace("[delivery]", "[delivery]\nutf8_header = \"bounce\""));
-    nodes.route("test.example", customer.address());
-    nodes.wait_level(4);
+    nodes.route_bouncing("test.example", customer.address());
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
     let international = "Subject: gr\u{fc}n\r\n\r\ntext\r\n".as_bytes();
     let to = ["<j\u{fc}rgen@test.example>"];

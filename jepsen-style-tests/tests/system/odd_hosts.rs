@@ -20,7 +20,7 @@ fn refusals_before_a_hangup_count() {
         _ if line.contains("no2@") => "550 5.1.1 nobody\r\n!",
         _ => good(line),
     });
-    let nodes = Nodes::start_all(&address);
+    let nodes = Nodes::start_bouncing(&address);
     nodes.route("client.test.example", &address); // for notices
     send(&nodes, "some", &["no1", "no2", "yes"]);
     nodes.wait_drained(Duration::from_secs(20));
@@ -202,7 +202,7 @@ fn a_host_without_ehlo_is_greeted_with_helo() {
 fn patient_nodes(address: &str) -> Nodes {
     let pauses = "retry_min = \"1h\"\nretry_max = \"1h\"";
     let nodes = Nodes::start_with(|_, text| text.replace("retry_min = \"1s\"\nretry_max = \"2s\"", pauses));
-    nodes.route("test.example", address);
+    nodes.route_bouncing("test.example", address);
     nodes.route("client.test.example", "127.0.0.1:1");
     nodes
 }
@@ -255,7 +255,7 @@ fn a_sender_hears_of_each_recipient() {
         _ if line.contains("no") && line.starts_with("RCPT") => "550 5.1.1 nobody\r\n",
         _ => good(line),
     });
-    let nodes = Nodes::start_all(&address);
+    let nodes = Nodes::start_bouncing(&address);
     nodes.route("client.test.example", &address);
     let names: Vec<String> = (0..60).map(|n| format!("no{n}")).collect();
     send(&nodes, "many", &names.iter().map(String::as_str).collect::<Vec<_>>());
@@ -274,7 +274,7 @@ fn a_354_without_recipients_gets_an_empty_message() {
         _ if line.contains("no@") => "550 5.1.1 nobody\r\n",
         _ => good(line),
     });
-    let nodes = Nodes::start_all(&address);
+    let nodes = Nodes::start_bouncing(&address);
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     for n in 0..6 {
         send(&nodes, &format!("nobody{n}"), &["no"]);
@@ -338,7 +338,7 @@ fn a_refusal_before_the_final_dot_counts() {
         "DATA" if number == 0 => "354 go\r\n554 5.7.1 not this one\r\n",
         _ => good(line),
     });
-    let nodes = Nodes::start_all(&address);
+    let nodes = Nodes::start_bouncing(&address);
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     send(&nodes, "one", &["r"]);
     wait_for("the refusal", Duration::from_secs(20), || log(&nodes).contains("status=bounced"));
@@ -355,7 +355,7 @@ fn an_early_lmtp_reply_counts_for_the_first_recipient_only() {
         "DATA" if number == 0 => "354 go\r\n552 5.2.2 over quota\r\n",
         _ => good(line),
     });
-    let nodes = Nodes::start_all(&address);
+    let nodes = Nodes::start_bouncing(&address);
     nodes.set_route("test.example", &["--lmtp", "--to", &address]);
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     send(&nodes, "both", &["full", "other"]);
@@ -451,7 +451,7 @@ fn rejected_mail_is_not_offered_to_the_next_host() {
     });
     let (next, heard) = host(PIPELINING, |_, line| good(line));
     let (refuses, _) = host(PIPELINING, |_, _| "554 5.7.1 no service here\r\n!");
-    let nodes = Nodes::start_all(&[strict, next].join(","));
+    let nodes = Nodes::start_bouncing(&[strict, next].join(","));
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     send(&nodes, "one", &["r"]);
     wait_for("the refusal", Duration::from_secs(20), || log(&nodes).contains("status=bounced"));
@@ -562,7 +562,7 @@ fn a_refused_data_command_fails_all_recipients() {
         "DATA" => "554 5.7.1 no\r\n",
         _ => good(line),
     });
-    let nodes = Nodes::start_all(&address);
+    let nodes = Nodes::start_bouncing(&address);
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     send(&nodes, "one", &["r", "s"]);
     wait_for("the refusals", Duration::from_secs(20), || log(&nodes).matches("status=bounced").count() == 2);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use jepsen_style_tests::kept;
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::run::customer::{Customer, is_bounce};
-use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::nodes::{Nodes, QUIET_POSTMASTER};
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{files_contain, free_port, wait_for};
 use serde_json::Value;
@@ -17,12 +17,13 @@ const APPLICATION: &str = "app@clinic.example";
 
 /// Starts nodes with these lines in `[queue]`. Only 127.0.0.1 may relay.
 fn start(queue: &str) -> Nodes {
+    let quiet = if queue.contains("postmaster_notice") { "" } else { QUIET_POSTMASTER };
     let nodes = Nodes::start_with(|_, text| {
         let lines =
             text.lines().filter(|it| !it.starts_with("relay_networks") && !it.starts_with("postmaster "));
         let smtp = "[smtp]\nrelay_networks = [\"127.0.0.1\"]\npostmaster = \"ops@office.example\"\n";
         let text = Vec::from_iter(lines).join("\n") + "\n";
-        text.replace("[smtp]\n", smtp).replace("[queue]\n", &format!("[queue]\n{queue}\n"))
+        text.replace("[smtp]\n", smtp).replace(QUIET_POSTMASTER, &format!("{quiet}{queue}\n"))
     });
     nodes.wait_level(31);
     nodes
@@ -181,7 +182,7 @@ fn p1_mail_outlasts_a_bounce_that_fails_or_has_nobody_to_go_to() {
 fn p1_kept_mail_ends_only_after_the_postmaster_was_told() {
     let server = Customer::start();
     let office = Customer::start();
-    let nodes = start("postmaster_notice = \"1s\"");
+    let nodes = start("postmaster_notice = \"4s\"");
     nodes.set_route("clinic.example", &["--to", server.address(), "--lifetime", "4s"]);
     nodes.route("office.example", office.address());
     send(&mut stranger(&nodes), "kim@lab.example", "ann@clinic.example", "text");

@@ -177,7 +177,7 @@ fn p7_what_is_refused_is_never_delivered() {
 #[test]
 fn every_fate_of_a_recipient() {
     let customer = Customer::start();
-    let nodes = Nodes::start_all(customer.address());
+    let nodes = Nodes::start_bouncing(customer.address());
     // The notices come back to the sender's domain, which is the customer's too.
     nodes.route("client.test.example", customer.address());
     let mut client = Client::connect(3, &nodes.smtp(3)).unwrap();
@@ -231,6 +231,8 @@ fn every_fate_of_a_recipient() {
     assert_eq!(client.say("DATA\r\n").unwrap(), 354);
     client.send(b"Subject: x\r\n\r\n").unwrap();
     assert_eq!(client.say(".\r\n").unwrap(), 250);
-    nodes.wait_drained(Duration::from_secs(20));
+    wait_for("the kept message", Duration::from_secs(20), || {
+        String::from_utf8_lossy(&nodes.ask(&["queue", "list"]).stdout).contains("its bounce failed")
+    });
     assert_eq!(null(), 3, "one notice, refused");
 }

@@ -129,7 +129,7 @@ fn we_log_in_by_what_a_host_knows() {
     assert_eq!(client.transact("refused", &["r"], &message("refused", 900)).outcome, Outcome::Ok);
     wait_for("it to wait", Duration::from_secs(20), || {
         let log: String = (1..=3).map(|id| nodes.maillog(id)).collect();
-        log.contains("status=deferred (4.7.8 127.0.0.1 does not let us in)")
+        log.contains("status=deferred (4.7.8 127.0.0.1 does not let us in: 535 ")
     });
 }
 

@@ -445,7 +445,7 @@ fn dovecot_takes_mail_by_lmtp() {
     let users = [("ann", 1 << 30), ("bob", 1 << 30), ("full", 300)];
     let Some(dovecot) = Dovecot::start(free_port(), &users) else { return };
     let customer = Customer::start();
-    let nodes = Nodes::start_all(customer.address());
+    let nodes = Nodes::start_bouncing(customer.address());
     nodes.route("client.test.example", customer.address());
     nodes.set_route("test.example", &["--lmtp", "--to", &dovecot.address()]);
     nodes.wait_level(4);

@@ -62,7 +62,7 @@ impl<'a> Case<'a> {
             })
         });
         let domain = format!(".p{}.example", address.rsplit(':').next().unwrap());
-        nodes.route(&domain, &address);
+        nodes.route_bouncing(&domain, &address);
         Case { nodes, domain, term: nodes.term(), copies }
     }
 

@@ -4,6 +4,7 @@
 
 use holdfast_base::clock;
 use holdfast_base::sync::lock;
+use holdfast_core::queue::Queue;
 use holdfast_core::queue::quarantine::{Class, Position, QuarantineOwner};
 use holdfast_core::text::counted;
 use holdfast_tenancy::notices::heard::{Heard, warning_s};
@@ -14,6 +15,8 @@ use super::context::Operations;
 
 /// Precision of the arrival of waiting mail.
 const MINUTE_S: u64 = 60;
+/// Most domains whose oldest rejected message is read, because the queue is locked meanwhile.
+const DOMAINS_READ_MAX: usize = 500;
 /// Most routes that `status` names.
 const ROUTES_NAMED_MAX: usize = 5;
 
@@ -25,16 +28,31 @@ pub(crate) struct Ending {
     is_heard_of: bool,
 }
 
-fn of_route(view: &View<'_>, mail: &RouteMail) -> impl Iterator<Item = Ending> {
+/// Returns the highest age of rejected mail in cluster time; `None` if too many domains have some.
+fn oldest_rejected_ms(queue: &Queue) -> Option<u64> {
+    let domains = Vec::from_iter(queue.rejected().domains().take(DOMAINS_READ_MAX));
+    let oldest = domains.iter().filter_map(|(_, it)| it.items().next());
+    let ages = oldest.filter_map(|item| {
+        Some(queue.now().0.saturating_sub(queue.message(item.message)?.waiting_since(item.recipient).0))
+    });
+    (domains.len() < DOMAINS_READ_MAX).then(|| ages.max().unwrap_or(0))
+}
+
+/// Lists the endings of one route. No mail of the queue is older than `age_max_s`.
+fn of_route(view: &View<'_>, mail: &RouteMail, age_max_s: u64) -> impl Iterator<Item = Ending> {
     let name = &mail.name;
     let lifetime_s = mail.lifetime_s.unwrap_or_default();
     let is_near = |end: &Timestamp| *end <= view.now().plus(warning_s(lifetime_s));
-    let waiting = mail.waiting_ends_at().filter(|end| is_near(&end.plus(MINUTE_S))).map(|end| Ending {
+    // Mail does not age while the cluster is off, although its time of arrival grows older.
+    let earliest = view.now().plus(lifetime_s.saturating_sub(age_max_s));
+    let waiting = mail.waiting_ends_at().filter(|end| is_near(&end.plus(MINUTE_S)));
+    let waiting = waiting.map(|end| end.max(earliest)).filter(is_near).map(|end| Ending {
         text: format!("mail under the route {name} begins to expire on {end}; see `holdfast queue shape`"),
         is_heard_of: false,
     });
-    let rejected = mail.rejected_ends_at().filter(is_near).map(|end| {
+    let rejected = mail.rejected_ends_at().filter(|end| is_near(end.max(&earliest))).map(|end| {
         let since = Timestamp(end.0 - lifetime_s);
+        let end = end.max(earliest);
         let is_heard_of = Heard::first_after(view, &Heard::of_rejected(), since).is_some();
         let text = format!(
             "rejected mail under the route {name} reaches the end of its lifetime on {end}; see `holdfast queue \
@@ -68,12 +86,14 @@ impl Operations {
     /// Lists this cluster's mail that nears its end.
     pub(crate) fn endings(&self) -> Vec<Ending> {
         let lifetime_s = self.delivery.config().settings.lifetimes.mail / 1000;
+        let (_, oldest_waiting_ms) = self.queue_size();
         let queue = lock(&self.queue);
+        let age_max_s = oldest_rejected_ms(&queue).unwrap_or(u64::MAX).max(oldest_waiting_ms) / 1000;
         let view = View::new(&queue, clock::wall());
         let routes = RouteMail::all(&view, lifetime_s);
         let owners = queue.owners_of("");
         let quarantined = owners.iter().filter_map(|owner| of_quarantine(&view, owner));
-        routes.iter().flat_map(|mail| of_route(&view, mail)).chain(quarantined).collect()
+        routes.iter().flat_map(|mail| of_route(&view, mail, age_max_s)).chain(quarantined).collect()
     }
 }
 

@@ -309,6 +309,12 @@ impl Ledger {
         }
     }
 
+    /// True for a customer's outgoing mail, which no route keeps.
+    pub fn is_outgoing(&self, octets: &[u8]) -> bool {
+        let number = number_of(octets);
+        self.outgoing.iter().flatten().any(|(sent, _)| Some(*sent) == number)
+    }
+
     /// True if the senders' server refuses this notice, as it does the first bounce of every third message.
     pub fn refuses_bounce(&mut self, octets: &[u8]) -> bool {
         let text = String::from_utf8_lossy(octets);

@@ -113,7 +113,7 @@ fn a_domain_refuses_by_dmarc_and_requires_tls_if_it_wants() {
         send(&panel, &format!("<ann@{author}>"), to, message.as_bytes(), bytes > 0)
     };
     assert_eq!(reply("lab.example", "honest@acme.example", 0), 250);
-    assert_eq!(reply("loop.example", "no-policy@acme.example", 0), 250);
+    assert_eq!(reply("loop.example", "without-policy@acme.example", 0), 250);
     assert_eq!(
         [0, 3 * PIECE_BYTES].map(|bytes| reply("bank.example", "forged@acme.example", bytes)),
         [550; 2]

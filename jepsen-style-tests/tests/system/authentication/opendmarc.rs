@@ -66,7 +66,7 @@ fn opendmarc_passes_honest_and_signed_mail_and_fails_a_forged_field() {
     panel.api().put(&format!("{}/mailboxes", acme.domain_path), json!({ "addresses": ["ann"] })).assert_ok();
     panel.api().patch(&acme.domain_path, json!({ "mailbox_login": true })).assert_ok();
     panel.mailbox_user("ann@acme.example");
-    panel.nodes.route("refusing.example", panel.server.address());
+    panel.nodes.route_bouncing("refusing.example", panel.server.address());
     let returned = letter("stranger@far.example");
     assert_eq!(
         send(

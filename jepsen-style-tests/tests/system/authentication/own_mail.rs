@@ -54,7 +54,7 @@ fn each_kind_of_our_own_mail_is_signed_once_dns_has_the_key() {
         .assert_ok();
     panel.api().patch(&acme.domain_path, json!({ "mailbox_login": true })).assert_ok();
     panel.mailbox_user("ann@acme.example");
-    panel.nodes.route("refusing.example", panel.server.address());
+    panel.nodes.route_bouncing("refusing.example", panel.server.address());
     panel.server.set_refusal("RCPT TO:<nobody@", Some("550 5.1.1 unknown"));
     let returned = b"Subject: back\r\n\r\nThe sender's own text\r\n";
     assert_eq!(

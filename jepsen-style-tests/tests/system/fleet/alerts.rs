@@ -2,6 +2,7 @@
 
 use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
 use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::QUIET_POSTMASTER;
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{programs, wait_for};
 
@@ -88,7 +89,7 @@ fn mail_that_nears_its_end_in_a_replica_fails_the_check_and_the_postmaster_hears
     let office = Customer::start();
     let edit = |_: &str, _, text: String| {
         let text = Vec::from_iter(text.lines().filter(|it| !it.starts_with("postmaster "))).join("\n") + "\n";
-        text.replace("[queue]\n", "[queue]\npostmaster_notice = \"1s\"\n")
+        text.replace(QUIET_POSTMASTER, "postmaster_notice = \"4s\"\n")
             .replace("[smtp]\n", "[smtp]\npostmaster = \"ops@test.example\"\n")
     };
     let fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_edit(edit));

@@ -82,6 +82,7 @@ fn clickhouse_and_s3_give_the_same_search_and_archives_and_may_be_away() {
     store.env = env;
     store.with_clock(&library);
     restart_with_clocks(&mut panel, library);
+    panel.nodes.stop_keeping("acme.example");
     panel.server.set_refusal("RCPT TO:<joann", Some("550 5.1.1 it's \"gone\" \\ $"));
     let id = relay(&panel, &["joann@acme.example", "ann@acme.example", "bob@bolt.example"]);
     panel.stranger(2).send_as(STRANGER, "o'x$@acme.example").unwrap_err();

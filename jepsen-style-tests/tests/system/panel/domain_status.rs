@@ -234,17 +234,14 @@ fn a_repair_amid_a_transaction_or_its_probe_bounces_nothing() {
 }
 
 #[test]
-fn a_refusing_server_raises_an_alarm_for_customers_and_for_routes_that_ask() {
+fn a_refusing_server_raises_an_alarm_for_customers_and_for_routes_that_wait() {
     let Some(curl) = program("curl") else { return };
     let world = World::start("250ms");
     let nodes = &world.panel.nodes;
     let server = &world.other;
     nodes.wait_level(13);
-    nodes.route("plain.example", server.address());
+    nodes.route_bouncing("plain.example", server.address());
     nodes.route(".asks.example", server.address());
-    wait_for("the setting", PATIENCE, || {
-        nodes.ask(&["route", "set", ".asks.example", "--wait-if-refused", "true"]).status.success()
-    });
     world.send(&["ann@plain.example", "ann@a.asks.example", "ann"]);
     nodes.wait_drained(PATIENCE);
     server.set_refusal("RCPT", Some(DENIED));

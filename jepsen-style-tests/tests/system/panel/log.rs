@@ -52,6 +52,7 @@ fn verify(receipt: &str, clusters: &[&std::path::Path]) -> String {
 fn a_customer_finds_messages_and_refusals_and_nothing_of_another() {
     let panel = Panel::start();
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann", "bounce"]);
+    panel.nodes.stop_keeping("acme.example");
     let other = panel.relayed_customer("Other", "other.example", &["secret"]);
     let person = panel.administrator(&acme);
     let api = panel.key(&person, &["logs_view"]).on(3);

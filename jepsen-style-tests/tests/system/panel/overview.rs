@@ -26,6 +26,7 @@ pub(super) fn wait_figure(api: &Api, domain_path: &str, pointer: &str, figure: u
 fn a_domain_that_is_set_up_opens_on_its_state_and_counts() {
     let panel = Panel::start_with_every_feature(&|_, text| text);
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann", "bounce"]);
+    panel.nodes.stop_keeping("acme.example");
     let browser = panel.administrator(&acme).browser;
     let api = panel.api();
     let path = &acme.domain_path;

@@ -2,10 +2,12 @@
 
 use jepsen_style_tests::kept;
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
+use jepsen_style_tests::panel::smarthost::Submitter;
 use jepsen_style_tests::panel::{Mail, PATIENCE, Panel, REJECTIONS_LEVEL, Tenant};
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::{Chunks, Customer};
+use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{files_contain, free_port, wait_for};
 use serde_json::{Value, json};
 
@@ -118,9 +120,12 @@ fn p3_rejected_mail_is_listed_with_the_quarantine_and_leaves_only_by_a_decision(
     panel.server.set_refusal("RCPT TO:<bob+gone", Some("550 5.1.1 No such user"));
     let [again, returned, deleted] =
         ["Again", "Canary returned", "Canary deleted"].map(|it| send(&panel, ANN, it) + "-0");
-    send(&panel, "bob+gone@acme.example", "Unknown");
-    wait_rejected(&panel, &acme, 3);
+    let unknown = send(&panel, "bob+gone@acme.example", "Unknown");
+    // A listed address is believed to be unknown only at its second attempt.
+    wait_rejected(&panel, &acme, 4);
+    said(&panel, &format!("queue retry {unknown}"));
     wait_for("the bounce for an unknown recipient", PATIENCE, || bounces(&sender).len() == 1);
+    wait_rejected(&panel, &acme, 3);
     let leader = panel.nodes.wait_leader();
     panel.nodes.kill(leader);
     panel.nodes.start(leader);
@@ -210,6 +215,7 @@ fn an_unknown_recipient_does_not_hide_why_other_mail_is_rejected() {
     let panel = Panel::start();
     let (acme, sender) = with_acme(&panel);
     let reply = || panel.api().get(&acme.domain_path).json()["status"]["reply"].to_string();
+    panel.nodes.set_route("acme.example", &["--wait-if-refused", "false"]);
     panel.server.set_chunks(Chunks::NotOffered);
     panel.server.set_refusal("DATA", Some("554 5.3.0 Content filter failed"));
     send(&panel, ANN, "Results");
@@ -267,14 +273,16 @@ fn an_operators_route_keeps_rejected_mail_within_its_bound_and_its_lifetime_and_
     let author = Customer::start();
     panel.nodes.route("far.example", author.address());
     panel.nodes.route("acme.example", panel.server.address());
-    said(&panel, "route set acme.example --keep-rejected");
     panel.server.set_refusal("RCPT TO:<ann", Some(FULL));
     let rejected = || said(&panel, "queue list --state rejected --json").lines().count();
-    for number in 1..=4 {
+    for number in 1..=3 {
         send(&panel, ANN, &format!("Result {number}"));
         wait_for("a notice", PATIENCE, || author.count() == number);
     }
-    // A quarter of the queue is for rejected mail.
+    // A quarter of the queue is for rejected mail. Beyond that a stranger's bounces.
+    let mut stranger = Submitter(Client::connect_from(9, 1, &panel.nodes.smtp(1)).unwrap());
+    stranger.send_as(STRANGER, ANN).unwrap();
+    wait_for("the bounce", PATIENCE, || author.count() == 4);
     assert_eq!((rejected(), bounces(&author).len()), (3, 1));
     assert_has(&Mail::parse(&author.taken()[0].octets).body, &["has not arrived", "Mailbox is full"]);
     assert_has(&String::from_utf8_lossy(&author.taken()[0].octets), &["Action: delayed"]);

@@ -2,6 +2,8 @@
 
 use std::net::TcpListener;
 
+use jepsen_style_tests::run::nodes::BOUNCING;
+
 use super::*;
 
 const RECORDS: &str = "dual A 127.0.0.2\ndual AAAA ::1\nsix AAAA ::1\nmute A 127.0.0.4\nmute AAAA ::1\n";
@@ -27,7 +29,8 @@ fn ipv4_goes_first_and_a_refusal_counts_after_both_families() {
         let number = cases.next().unwrap();
         let domain = format!("d{number}.example");
         let host = format!("{host}.plain.test");
-        nodes.set_route(&domain, &["--to", &host, "--address-family", family, "--max-connections", &number]);
+        let options = ["--to", &host, "--address-family", family, "--max-connections", &number];
+        nodes.set_route(&domain, &[&options[..], &BOUNCING].concat());
         domain
     };
     for (family, by_four, by_six, attempts) in [

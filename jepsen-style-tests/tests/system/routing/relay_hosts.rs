@@ -51,7 +51,7 @@ fn postfix_with_a_self_signed_certificate_knows_us_by_ours() {
     nodes.wait_accepting();
     for (number, (host, presents, fate)) in [
         (format!("localhost:{port}"), "true", "status=sent"),
-        (format!("localhost:{port}"), "false", "status=bounced"),
+        (format!("localhost:{port}"), "false", "status=deferred (554 5.7.1"),
         (format!("127.0.0.1:{port}"), "true", "only valid for localhost; route to a name in the certificate"),
         (format!("localhost:{unlisted_port}"), "true", "an authority's own, and not trusted; the host needs"),
         ("localhost:1".into(), "true", "Connection refused; check the port"),
@@ -84,7 +84,7 @@ fn postfix_takes_the_notice_about_a_message_with_overlong_lines() {
                  body_checks = regexp:{{/^.{999}/ REJECT too long}}\nline_length_limit = 16384\n";
     let Some(postfix) = Postfix::start_with(port, rules) else { return };
     let customer = Customer::start();
-    let nodes = Nodes::start_all(customer.address());
+    let nodes = Nodes::start_bouncing(customer.address());
     nodes.route("client.test.example", &postfix.address());
     let thread: String = (0..90).map(|n| format!(" <{n}.earlier@client.test.example>")).collect();
     let mail = format!("Message-ID: <long@client.test.example>\r\nReferences:{thread}\r\n\r\ntext\r\n");

@@ -25,22 +25,22 @@ fn at_terminal(nodes: &Nodes, command: &str, answer: &str) -> Output {
 }
 
 #[test]
-fn apply_asks_at_a_terminal_before_it_ends_a_colleagues_pause() {
+fn apply_asks_at_a_terminal_before_it_rewords_a_colleagues_pause() {
     let Some(_) = program("script") else { return };
     let nodes = Nodes::start_all(NOWHERE);
-    let file = run(&nodes, "export");
+    let file = run(&nodes, "export") + "[pauses]\n\"test.example\" = \"repair\"\n";
     let pki = nodes.dir().join("pki").display().to_string();
     std::fs::write(nodes.dir().join("cluster.toml"), &file).unwrap();
     assert!(holdfast(&["pki", "operator", "ann", "--role", "queue", "--dir", &pki]).status.success());
     let pause = format!("route pause test.example --because migration --identity {pki}/operator-ann.pem");
-    let is_paused = || run(&nodes, "export").contains("migration");
+    let is_hers = || run(&nodes, "export").contains("migration");
 
     run(&nodes, &pause);
     for command in ["$HOLDFAST apply cluster.toml", "cat cluster.toml | $HOLDFAST apply -"] {
         let declined = at_terminal(&nodes, command, "n\n");
         println!("{}", said(&declined));
-        assert_fails(&declined, "ends the pause of test.example, set by ann at ");
-        assert!(is_paused());
+        assert_fails(&declined, "rewords the pause of test.example, set by ann at ");
+        assert!(is_hers());
     }
     for (command, answer) in
         [("$HOLDFAST apply cluster.toml", "y\n"), ("$HOLDFAST apply cluster.toml --yes", "")]
@@ -48,10 +48,10 @@ fn apply_asks_at_a_terminal_before_it_ends_a_colleagues_pause() {
         run(&nodes, &pause);
         let output = at_terminal(&nodes, command, answer);
         assert_eq!(said(&output).contains("[y/N]"), !answer.is_empty(), "{}", said(&output));
-        assert!(output.status.success() && !is_paused(), "{}", said(&output));
+        assert!(output.status.success() && !is_hers(), "{}", said(&output));
     }
     run(&nodes, &pause);
-    assert!(pipe(&nodes, "apply -", &file).status.success() && !is_paused(), "a script is not asked");
+    assert!(pipe(&nodes, "apply -", &file).status.success() && !is_hers(), "a script is not asked");
     std::fs::write(nodes.dir().join("cluster.toml"), file + "[routes.\"new.example\"]\nmx = true\n").unwrap();
     let addition = said(&at_terminal(&nodes, "$HOLDFAST apply cluster.toml", "n\n"));
     assert!(addition.contains("changed 1 route") && !addition.contains("[y/N]"), "{addition}");
@@ -82,8 +82,7 @@ fn the_audit_log_has_old_and_new_values() {
     let wanted =
         file.replace(NOWHERE, "127.0.0.1:4") + "[mailboxes]\n\"test.example\" = [\"canary@test.example\"]\n";
     assert!(pipe(&nodes, "apply -", &wanted).status.success());
-    let expected = "pause test.example: \"move\" by operator -> none; \
-                    route test.example: to 127.0.0.1:1 -> 127.0.0.1:4; \
+    let expected = "route test.example: to 127.0.0.1:1 -> 127.0.0.1:4; \
                     mailboxes test.example: none -> 1 (1 added, 0 removed)";
     assert_eq!(changes(), expected);
     run(&nodes, "mailbox add canary2@test.example");

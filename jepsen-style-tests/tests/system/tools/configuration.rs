@@ -30,7 +30,7 @@ fn an_export_applies_without_a_change_and_restores_everything() {
     assert!(said(&pipe(&nodes, "apply - --force --dry-run", &empty)).contains("would change 2 routes"));
     assert_eq!(run(&nodes, "export"), file);
     assert!(pipe(&nodes, "apply - --force", &empty).status.success());
-    assert_eq!(run(&nodes, "export"), empty);
+    assert_eq!(run(&nodes, "export"), empty + "\n[pauses]\n\"a.example\" = \"migration\"\n");
     assert!(pipe(&nodes, "apply -", &file).status.success());
     assert_eq!((run(&nodes, "export"), run(&nodes, "route list")), (file, routes));
 }

@@ -10,15 +10,17 @@ use holdfast_tenancy::notices::postmaster::{Postmaster, may_have_news};
 
 use crate::customers::context::Service;
 
-/// The shortest and the longest pause between two looks. Between them it is half of `postmaster_notice`.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+/// Looks in the time of `[queue] postmaster_notice`.
+const LOOKS: u64 = 30;
+/// The shortest pause between two looks.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
 
 impl Service {
     /// Sends the notices that are due, whenever this node leads the primary. Never ends.
     pub(crate) async fn watch_routes(self: Arc<Self>, job: BackgroundJob) {
         loop {
             let wait_ms = self.operations.delivery.config().settings.postmaster_notice_ms;
-            job.rest(Duration::from_millis(wait_ms / 2).clamp(PAUSES.0, PAUSES.1)).await;
+            job.rest(Duration::from_millis(wait_ms / LOOKS).max(PAUSE_MIN)).await;
             if job.leads()
                 && self.view(may_have_news)
                 && self.catch_up().await.is_ok()

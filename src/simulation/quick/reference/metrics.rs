@@ -33,6 +33,7 @@ pub(super) fn page(root: &Path) -> String {
     let (queue, rest) = split(&rest, "fn add_filter(");
     let (filter, storage) = split(&rest, "fn add_storage(");
     let mut queue = rows(root, &queue, "");
+    queue.extend(rows(root, &admin("metrics/delays.rs"), ""));
     queue.push(backup(&admin("backup.rs")));
     let columns = ["Metric", "Type", "Meaning"];
     head("Metrics", "the help text and the comment of each metric", INTRODUCTION)

@@ -176,7 +176,7 @@ fn p1_an_operators_route_gets_a_detour_before_its_denial_bounces_mail() {
     let counts = || sites.map(|it| it.server.count());
     wait_for("its fate", PATIENCE, || counts() == [1; 4] || fleet.maillog("lv").contains("status=bounced"));
     assert_eq!(counts(), [1; 4]);
-    assert_refused(&fleet, "la", "route check a.wide.example", "it would not go: 550 5.7.1");
+    assert_refused(&fleet, "la", "route check a.wide.example", "that it took before: 550 5.7.1");
     assert_refused(&fleet, "la", "route check test.example", "it defers mail from this address");
     // Other datacenters are judged as the leader is.
     site.deny_with("530 5.7.0 Must issue a STARTTLS command first");

@@ -159,9 +159,9 @@ fn hold(stoppage: &Stoppage) {
     let headline = early.unwrap_or_else(|| world.judge_drill());
     assert!(headline.contains(stoppage.drill_says), "{headline}");
 
-    // The cluster page remembers a broken drill.
-    let cluster_page = if headline == BROKEN { WAITING.cluster_page } else { GREEN.cluster_page };
+    // The cluster page and an alert remember a broken drill.
+    let broken = Lights { cluster_page: WAITING.cluster_page, alerts: "DrillFailed", ..GREEN };
     world.send();
-    world.wait_for(&Lights { cluster_page, ..GREEN });
+    world.wait_for(if headline == BROKEN { &broken } else { &GREEN });
     world.assert_nothing_lost();
 }
