@@ -131,8 +131,8 @@ fn question(action: &QueueAction, count: usize) -> String {
     match action {
         QueueAction::Hold => format!("Put {messages} on hold?"),
         QueueAction::Release | QueueAction::Retry => format!("Deliver {messages} now?"),
-        QueueAction::Bounce(_) => format!("Return {messages} as refused?"),
-        QueueAction::Expire => format!("Return {messages} as expired?"),
+        QueueAction::Bounce(_) => format!("Return {messages} as refused, and erase any that cannot go back?"),
+        QueueAction::Expire => format!("Return {messages} as expired, and erase any that cannot go back?"),
         QueueAction::Remove => format!("Remove {messages} without telling their senders?"),
     }
 }

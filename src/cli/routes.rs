@@ -274,7 +274,6 @@ fn request_error<T>(result: &anyhow::Result<T>) -> Option<&RequestError> {
 }
 
 fn print_removed(removed: &RouteRemoved) {
-    let counts =
-        [(removed.held, "messages are held"), (removed.bounced, "recipients returned to their senders")];
+    let counts = [(removed.held, "messages are held"), (removed.bounced, "recipients bounced")];
     counts.iter().filter(|(count, _)| *count > 0).for_each(|(count, what)| println!("{count} {what}"));
 }

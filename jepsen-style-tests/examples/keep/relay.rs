@@ -230,7 +230,8 @@ pub fn bounces(folder: &Path) {
     let mut client = Client::connect(1, &nodes.smtp(1)).expect("node 1 listens");
     for (round, place) in (1..).zip(["checkpoint", "log"]) {
         for name in ["waits", "fails"].map(|fate| format!("{fate}-{place}")) {
-            assert!(client.transact(&name, &["r"], &message(&name, 1500)).id.is_some());
+            let open = client.open_from(&name, &name, &["r"], &message(&name, 1500)).expect("a 354");
+            assert!(client.finish(open).id.is_some());
         }
         wait_for("both bounces", Duration::from_secs(30), || {
             let list = String::from_utf8_lossy(&nodes.insist(&["queue", "list"]).stdout).into_owned();

@@ -96,7 +96,7 @@ fn p10_a_removed_route_holds_or_returns_mail_and_loses_none() {
     let returned = nodes.insist(&["route", "remove", "test.example", "--bounce"]);
     assert_eq!(
         String::from_utf8_lossy(&returned.stdout).trim(),
-        "4 recipients returned to their senders",
+        "4 recipients bounced",
         "{}",
         String::from_utf8_lossy(&returned.stderr)
     );

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use jepsen_style_tests::kept;
+use jepsen_style_tests::machines::network;
+use jepsen_style_tests::peers::knot::Knot;
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::run::customer::{Customer, is_bounce};
-use jepsen_style_tests::run::nodes::{Nodes, QUIET_POSTMASTER};
+use jepsen_style_tests::run::nodes::{Nodes, QUIET_POSTMASTER, holdfast};
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{files_contain, free_port, wait_for};
 use serde_json::Value;
@@ -17,13 +19,17 @@ const APPLICATION: &str = "app@clinic.example";
 
 /// Starts nodes with these lines in `[queue]`. Only 127.0.0.1 may relay.
 fn start(queue: &str) -> Nodes {
+    start_with_postmaster("ops@office.example", queue, "")
+}
+
+fn start_with_postmaster(address: &str, queue: &str, sections: &str) -> Nodes {
     let quiet = if queue.contains("postmaster_notice") { "" } else { QUIET_POSTMASTER };
     let nodes = Nodes::start_with(|_, text| {
         let lines =
             text.lines().filter(|it| !it.starts_with("relay_networks") && !it.starts_with("postmaster "));
-        let smtp = "[smtp]\nrelay_networks = [\"127.0.0.1\"]\npostmaster = \"ops@office.example\"\n";
-        let text = Vec::from_iter(lines).join("\n") + "\n";
-        text.replace("[smtp]\n", smtp).replace(QUIET_POSTMASTER, &format!("{quiet}{queue}\n"))
+        let smtp = format!("[smtp]\nrelay_networks = [\"127.0.0.1\"]\npostmaster = \"{address}\"\n");
+        let text = Vec::from_iter(lines).join("\n") + "\n" + sections;
+        text.replace("[smtp]\n", &smtp).replace(QUIET_POSTMASTER, &format!("{quiet}{queue}\n"))
     });
     nodes.wait_level(31);
     nodes
@@ -140,13 +146,21 @@ fn p1_a_server_that_has_lost_its_users_bounces_nothing() {
     nodes.insist(&["mailbox", "load", "clinic.example", list.to_str().unwrap()]);
     send(&mut stranger(&nodes), "kim@lab.example", "bob@clinic.example", "text");
     assert!(wait_rejected(&nodes, 1).contains("bob@"), "a listed address does not bounce at once");
+    senders.set_refusal("RCPT TO:<kim@", Some("550 5.7.26 unsigned"));
+    wait_for("its failed bounce", PATIENCE, || {
+        let listed = run(&nodes, "queue list --state rejected");
+        if listed.contains("bob@") && !listed.contains("its bounce failed") {
+            run(&nodes, "queue retry --state rejected");
+        }
+        listed.contains("its bounce failed")
+    });
 }
 
 #[test]
 fn p1_mail_outlasts_a_bounce_that_fails_or_has_nobody_to_go_to() {
     let server = Customer::start();
     let senders = Customer::start();
-    let nodes = start("");
+    let mut nodes = start("");
     nodes.route_bouncing("far.example", server.address());
     nodes.route("clinic.example", senders.address());
     server.set_refusal("RCPT", Some("550 5.7.1 not now"));
@@ -166,16 +180,51 @@ fn p1_mail_outlasts_a_bounce_that_fails_or_has_nobody_to_go_to() {
 
     senders.set_refusal("RCPT TO:<app@", Some("450 4.2.0 later"));
     let id = send(&mut client, APPLICATION, "bounce@far.example", "MARK-OF-ANOTHER");
-    let has_body = || (1..=3).any(|node| files_contain(&nodes.data(node), b"MARK-OF-ANOTHER"));
-    let has_first = || (1..=3).any(|node| files_contain(&nodes.data(node), b"MARK-OF-THE-BODY"));
+    let disks = [1, 2, 3].map(|node| nodes.data(node));
+    let has_body = || disks.iter().any(|disk| files_contain(disk, b"MARK-OF-ANOTHER"));
+    let has_first = || disks.iter().any(|disk| files_contain(disk, b"MARK-OF-THE-BODY"));
     wait_for("the bounce's deferral", PATIENCE, || {
         run(&nodes, "queue list").contains("4.2.0 later") && !has_first()
     });
     assert!(has_body(), "the message waits for its bounce");
+    let follower = nodes.wait_leader() % 3 + 1;
+    nodes.kill(follower);
+    let [data, folder] = [nodes.data(follower), nodes.dir().join("rescued")];
+    holdfast(&["store", "export", data.to_str().unwrap(), "--to", folder.to_str().unwrap()]);
+    assert!(files_contain(&folder.join("bouncing"), b"MARK-OF-ANOTHER"), "an export has it too");
+    nodes.start(follower);
     senders.set_refusal("RCPT TO:<app@", None);
     wait_for("its erasure", PATIENCE, || bounces(&senders, "app") == 1 && !has_body());
     let trace = run(&nodes, &format!("trace {id}"));
     assert!(trace.contains("was handed off: 250"), "{trace}");
+}
+
+#[test]
+fn p1_no_smarthost_gets_the_only_word_of_failed_mail_from_a_nodes_own_name() {
+    let smarthost = Customer::start();
+    let nodes = start("");
+    nodes.route_bouncing("*", smarthost.address());
+    let leader = nodes.wait_leader();
+    let file = std::fs::read_to_string(nodes.config(leader)).unwrap();
+    let hostname = file.lines().find_map(|line| line.strip_prefix("hostname = ")).unwrap().trim_matches('"');
+    send(&mut application(&nodes), &format!("root@{hostname}"), "bounce@far.example", "text");
+    assert!(wait_rejected(&nodes, 1).contains("no such user"));
+    assert_eq!(bounces(&smarthost, "root"), 0);
+}
+
+#[test]
+fn the_postmaster_is_told_at_an_internal_mx() {
+    if !network::is_own() {
+        return;
+    }
+    let office = Customer::start_at("127.0.0.2:25");
+    let Some(knot) = Knot::start("office A 127.0.0.2\n") else { return };
+    let dns = format!("\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n", knot.address());
+    let nodes = start_with_postmaster("ops@office.plain.test", "postmaster_notice = \"1s\"", &dns);
+    let server = Customer::start();
+    nodes.route("clinic.example", server.address());
+    send(&mut stranger(&nodes), "", "no@clinic.example", "text");
+    wait_for("the notice", PATIENCE, || texts(&office, "ops").concat().contains("clinic.example"));
 }
 
 #[test]

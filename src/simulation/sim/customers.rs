@@ -191,7 +191,7 @@ async fn conclude(
         return say(c, "451 4.3.0 not now").await.map(|()| None);
     }
     // A broken filter refuses mail, and the senders' server refuses bounces.
-    let is_filtered = !is_notice && choice == 11 && !lock(ledger).is_outgoing(octets);
+    let is_filtered = !is_notice && choice == 11 && lock(ledger).is_kept_if_rejected(octets);
     if is_filtered || is_notice && lock(ledger).refuses_bounce(octets) {
         return say(c, "554 5.6.0 filter failed").await.map(|()| None);
     }

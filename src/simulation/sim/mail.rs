@@ -309,10 +309,12 @@ impl Ledger {
         }
     }
 
-    /// True for a customer's outgoing mail, which no route keeps.
-    pub fn is_outgoing(&self, octets: &[u8]) -> bool {
+    /// True for the mail that a route keeps if it is rejected: neither a customer's outgoing mail,
+    /// nor the service's own.
+    pub fn is_kept_if_rejected(&self, octets: &[u8]) -> bool {
         let number = number_of(octets);
-        self.outgoing.iter().flatten().any(|(sent, _)| Some(*sent) == number)
+        let is_outgoing = self.outgoing.iter().flatten().any(|(sent, _)| Some(*sent) == number);
+        !is_outgoing && !String::from_utf8_lossy(octets).contains(" with local id ")
     }
 
     /// True if the senders' server refuses this notice, as it does the first bounce of every third message.

@@ -137,7 +137,7 @@ impl Reader<'_> {
                 let rejected = has(|it| it.rejected).then_some(
                     "\nTo see the rejected mail with its replies:\n  holdfast queue list --state rejected\n\n\
                      To deliver it once the cause is repaired:\n  holdfast queue retry --state rejected\n\n\
-                     To return it now:\n  holdfast queue bounce --state rejected\n",
+                     To return it now, and erase what has no way back:\n  holdfast queue bounce --state rejected\n",
                 );
                 waiting.into_iter().chain(rejected).collect()
             }
@@ -410,7 +410,12 @@ fn is_uncertain(reports: &[Report]) -> bool {
 }
 
 fn outage_text(news: News, since: Timestamp, reports: &[Report], reader: Reader<'_>) -> String {
+    let is_for_postmaster = matches!(reader, Reader::Postmaster);
     let mut text = match news {
+        News::Ended if is_for_postmaster => {
+            format!("New mail is delivered again. The outage began on {since}.\n")
+        }
+        _ if is_for_postmaster => format!("{}Mail has not been delivered since {since}.\n", opening(reports)),
         News::Ended => format!(
             "Your mail server takes your mail again, and none is overdue.\nThe outage began on {since}.\n"
         ),

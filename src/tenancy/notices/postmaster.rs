@@ -8,6 +8,7 @@
 //!
 //! The last two are sent again if they bounce, and let mail end once they are [`Heard`].
 
+use holdfast_core::queue::Queue;
 use holdfast_core::queue::quarantine::Position;
 use holdfast_core::smtp::address::Mailbox;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,7 @@ use super::outage::{self, Outage, Sighting};
 use crate::counts::DAY_S;
 use crate::domain_status::DomainStatus;
 use crate::kind::Kind;
+use crate::record::decode;
 use crate::route_mail::RouteMail;
 use crate::undelivered::Undelivered;
 use crate::{Key, Prefix, Realm, ServiceResult, Timestamp, Transaction, View, outbox};
@@ -56,10 +58,20 @@ fn reminder(topic: &str) -> Key<Reminder> {
     Key::new(Kind::Postmaster, topic)
 }
 
+fn reader() -> Key<String> {
+    Key::new(Kind::Postmaster, "address")
+}
+
+/// True if the last notice went to `to`. The operator has chosen that address, so its MX may be internal.
+pub fn is_reader(queue: &Queue, to: &Mailbox) -> bool {
+    let stored = queue.records().get(reader().as_str());
+    stored.is_some_and(|it| decode::<String>(&it.value).is_ok_and(|address| address == to.to_string()))
+}
+
 /// True unless there is certainly nothing to tell, by this cluster's own mail.
 pub fn may_have_news(view: &View<'_>) -> bool {
     let queue = view.queue();
-    let is_following = view.scan(&Kind::Postmaster.key(""), None).next().is_some();
+    let is_following = view.scan(&Kind::Postmaster.key(""), None).count() > usize::from(view.has(&reader()));
     let has_mail = queue.own_count() > 0 || queue.fleet().is_some();
     queue.awaits_bounces() && (is_following || has_mail)
 }
@@ -169,6 +181,7 @@ impl Postmaster {
     fn tell(&self, tx: &mut Transaction<'_>, notice: &Notice) -> ServiceResult<()> {
         let text = notice.text(Reader::Postmaster) + "\nYou get this as the postmaster of this mail relay.\n";
         outbox::tell(tx, &Realm::Staff, std::slice::from_ref(&self.address), &notice.subject(), &text)?;
+        tx.put(&reader(), &self.address.to_string())?;
         Undelivered::note_sending(tx, &self.address)
     }
 }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `ID.eml`, `ID.json` | a message as it would be delivered, and its envelope |
 //! | `quarantine/ID.eml`, `.json` | the same for its quarantined recipients |
+//! | `bouncing/ID.eml`, `.json` | the same for recipients whose bounce, also exported, has not arrived |
 //! | `node-N-entry-I.fragment` | an intact body that is part of no whole message |
 //! | `INCOMPLETE-node-N` | present until an export has ended without a loss; lists the losses |
 //! | `*.partial` | a file being written; it gets its name once it is synced |
@@ -44,6 +45,8 @@ use serde_json::{Value, json};
 
 /// The subfolder for quarantined mail, which nobody should send on unseen.
 pub const QUARANTINE_FOLDER: &str = "quarantine";
+/// The subfolder for failed mail, which is needed if its bounce fails too.
+const BOUNCING_FOLDER: &str = "bouncing";
 
 /// The target of an export, locked against a second export.
 pub struct Folder<'a> {
@@ -85,11 +88,15 @@ impl<'a> Folder<'a> {
     /// # Errors
     /// If a write fails. Neither file appears then.
     pub fn write(&self, message: &Message) -> anyhow::Result<()> {
-        if message.has_quarantined() {
-            let folder = self.path.join(QUARANTINE_FOLDER);
+        let set_aside = [
+            (QUARANTINE_FOLDER, Vec::from_iter(message.quarantined())),
+            (BOUNCING_FOLDER, Vec::from_iter(message.bouncing())),
+        ];
+        for (name, recipients) in set_aside.iter().filter(|(_, recipients)| !recipients.is_empty()) {
+            let folder = self.path.join(name);
             let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
             created.with_context(|| format!("creating {}", folder.display()))?;
-            self.write_for(message, &Vec::from_iter(message.quarantined()), &folder)?;
+            self.write_for(message, recipients, &folder)?;
         }
         if message.is_set_aside() {
             return Ok(());
@@ -139,8 +146,10 @@ impl<'a> Folder<'a> {
     /// If a sync fails.
     pub fn finish(self) -> anyhow::Result<()> {
         let finish = || {
-            if let Ok(quarantine) = File::open(self.path.join(QUARANTINE_FOLDER)) {
-                quarantine.sync_all()?;
+            for name in [QUARANTINE_FOLDER, BOUNCING_FOLDER] {
+                if let Ok(subfolder) = File::open(self.path.join(name)) {
+                    subfolder.sync_all()?;
+                }
             }
             self.directory.sync_all()?;
             if self.has_losses {
@@ -160,15 +169,17 @@ impl<'a> Folder<'a> {
         let mut smtputf8 = extensions.utf8_header || !envelope.sender.is_ascii();
         for (number, recipient) in (0..).zip(&envelope.recipients) {
             let (list, state) = match recipient.state {
-                RecipientState::Pending | RecipientState::Quarantined if !recipients.contains(&number) => {
+                RecipientState::Pending | RecipientState::Quarantined | RecipientState::Bouncing
+                    if !recipients.contains(&number) =>
+                {
                     continue;
                 }
                 RecipientState::Pending => (&mut pending, "pending"),
                 RecipientState::Quarantined => (&mut pending, "quarantined"),
                 RecipientState::Discarded => (&mut settled, "discarded"),
                 RecipientState::Delivered => (&mut settled, "delivered"),
-                // Its bounce is a message of the export.
-                RecipientState::Failed | RecipientState::Bouncing => (&mut settled, "failed"),
+                RecipientState::Bouncing => (&mut pending, "bouncing"),
+                RecipientState::Failed => (&mut settled, "failed"),
                 RecipientState::Expired => (&mut settled, "expired"),
                 RecipientState::Removed => (&mut settled, "removed"),
             };

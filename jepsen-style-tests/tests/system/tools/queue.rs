@@ -78,7 +78,7 @@ fn each_selector_finds_its_messages() {
         let counted = run(&nodes, &format!("queue remove --dry-run {selector}"));
         assert_eq!(counted, format!("{} would be removed\n", expected.len()), "{selector}");
     }
-    assert_fails(&pipe(&nodes, "queue expire --all", "n\n"), "Return 3 messages as expired?");
+    assert_fails(&pipe(&nodes, "queue expire --all", "n\n"), "Return 3 messages as expired, and erase");
     assert_fails(&nodes.insist(&["queue", "hold", "--yes"]), "--all");
     assert_eq!(nodes.queued(), Some(3));
 }

@@ -4,6 +4,7 @@ use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::backlog::DomainBacklog;
+use holdfast_core::queue::message::Envelope;
 use holdfast_tenancy::View;
 
 use super::{Gauges, quoted};
@@ -26,7 +27,7 @@ pub(in crate::admin) fn text(operations: &Operations) -> String {
         (format!("{{domain=\"{}\"}}", quoted(name)), now_s.saturating_sub(since) as f64)
     };
     let help = "Age of the oldest waiting mail, to the minute, at the 50 domains where that is highest.";
-    // Note: Label: `domain`. Paused and held mail is left out, and so are bounces and customers' mail to strangers.
+    // Note: Label: `domain`. Paused and held mail is left out, and so are strangers' bounces and customers' mail to strangers.
     out.family("domain_delay_seconds", help, delayed(&queue).into_iter().map(delay).collect());
     let view = View::new(&queue, clock::wall());
     let prefix = DrillRecord::prefix();
@@ -54,7 +55,8 @@ fn delayed(queue: &Queue) -> Vec<(u64, &str)> {
     all.sort_unstable();
     let is_operators = |sample| {
         let message = Option::and_then(sample, |id| queue.message(id));
-        message.is_none_or(|it| it.envelope.outgoing().is_none() && !it.envelope.is_own_dsn())
+        let is_backscatter = |it: &Envelope| it.is_own_dsn() && !it.is_dsn_for_client();
+        message.is_none_or(|it| it.envelope.outgoing().is_none() && !is_backscatter(&it.envelope))
     };
     let counted = all
         .into_iter()

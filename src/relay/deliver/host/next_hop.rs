@@ -24,6 +24,7 @@ use holdfast_core::queue::{Message, Queue, RouteEntry};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_core::text::hex;
 use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::notices::postmaster;
 use holdfast_tenancy::sending::srs;
 use holdfast_tenancy::{suspension, tls_partner};
 use serde::{Deserialize, Serialize};
@@ -249,7 +250,8 @@ pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<Next
         && matches!(target.source, HostSource::Mx(_))
         && !is_routed(queue, recipient.address.domain())
     {
-        if envelope.extensions.guarded {
+        let is_for_postmaster = envelope.is_from_panel() && postmaster::is_reader(queue, &recipient.address);
+        if envelope.extensions.guarded && !is_for_postmaster {
             target.guarded = true;
             target.destination += GUARDED_LABEL;
         }

@@ -79,7 +79,7 @@ impl<'a> Expiry<'a> {
             let Some(message) = queue.message(id) else { continue };
             let is_due = |n: &u16| {
                 is_too_old(&queue, &message, *n, lifetimes, now)
-                    && !outlasts_lifetime(&queue, &message, *n, lifetimes)
+                    && !outlasts_lifetime(&queue, &self.context.own_hosts, &message, *n, lifetimes)
             };
             let mut due: Vec<u16> = message.deliverable().filter(is_due).collect();
             self.jobs.lock_claims().claim_free(id, &mut due);

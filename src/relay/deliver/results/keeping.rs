@@ -6,7 +6,7 @@
 //! | is of the service's own mail, which nobody has entrusted to it | leaves |
 //! | is returned by a person, and no bounce can be written, or one has failed | leaves |
 //! | has expired after somebody was told of its rejection | leaves |
-//! | is unknown to its server, and an unverified stranger has sent it | leaves; its bounce may be dropped |
+//! | is unknown to its server and was not kept as listed, and an unverified stranger has sent it | leaves; its bounce may be dropped |
 //! | is of a stranger's or a customer's mail, and finds no room | leaves; its bounce may be dropped |
 //! | has a sender to whom a bounce can be written | awaits that bounce |
 //! | any other | is kept as rejected |
@@ -14,6 +14,7 @@
 //! The operator's own clients always find room, because they are deferred before it runs out.
 
 use holdfast_base::clock;
+use holdfast_base::own_hosts::OwnHosts;
 use holdfast_core::queue::quarantine::charge;
 use holdfast_core::queue::rejected_index::name_of;
 use holdfast_core::queue::settlement::DeliveryStatus;
@@ -29,7 +30,7 @@ use crate::deliver::attempt::AttemptResult;
 use crate::deliver::client::recipient_probe::names_unknown_recipient;
 use crate::deliver::config::DeliverySettings;
 use crate::deliver::diagnostic::{Diagnostic, DiagnosticCode, EnhancedStatus};
-use crate::deliver::host::next_hop::{Lifetimes, lifetime_ms};
+use crate::deliver::host::next_hop::{Lifetimes, is_routed, lifetime_ms};
 
 /// Strangers' rejected recipients may take this part of `[queue] messages_max`, as its divisor.
 const QUEUE_SHARE: u64 = 4;
@@ -51,6 +52,7 @@ pub(crate) enum Fate {
 pub(crate) struct Keeping<'a> {
     pub(crate) queue: &'a Queue,
     pub(crate) settings: &'a DeliverySettings,
+    pub(crate) own_hosts: &'a OwnHosts,
     pub(crate) message: &'a Message,
     /// The free bytes of this node's disk.
     pub(crate) free_bytes: u64,
@@ -87,6 +89,16 @@ pub(crate) fn is_from_stranger(message: &Message, recipient: u16, postmaster: &s
     is_forwarded || !(envelope.extensions.tagged.is_of_client || was_relayed())
 }
 
+/// True if a bounce for `recipient` has somebody to go to.
+///
+/// A sender such as `root` gets a node's name, which has no mailboxes unless it has a route. A
+/// smarthost would take that bounce, and then lose it.
+fn can_bounce(queue: &Queue, own_hosts: &OwnHosts, message: &Message, recipient: u16) -> bool {
+    let has_mailboxes = |domain: &str| is_routed(queue, domain) || !own_hosts.all().has_name(domain);
+    let envelope = &message.envelope;
+    envelope.wants_bounce(recipient) && envelope.sender.0.iter().all(|it| has_mailboxes(it.domain()))
+}
+
 /// True if somebody who could save a rejected recipient was told of it, and has had time to act.
 fn is_heard_of(queue: &Queue, message: &Message, recipient: u16, lifetimes: Lifetimes) -> bool {
     let envelope = &message.envelope;
@@ -104,6 +116,7 @@ fn is_heard_of(queue: &Queue, message: &Message, recipient: u16, lifetimes: Life
 /// True if a recipient must outlast its lifetime, because neither its sender nor anybody else knows.
 pub(crate) fn outlasts_lifetime(
     queue: &Queue,
+    own_hosts: &OwnHosts,
     message: &Message,
     recipient: u16,
     lifetimes: Lifetimes,
@@ -112,7 +125,7 @@ pub(crate) fn outlasts_lifetime(
     queue.awaits_bounces()
         && envelope.is_kept(recipient)
         && !envelope.is_own_dsn()
-        && (!envelope.wants_bounce(recipient) || envelope.has_failed_bounce(recipient))
+        && (!can_bounce(queue, own_hosts, message, recipient) || envelope.has_failed_bounce(recipient))
         && !is_heard_of(queue, message, recipient, lifetimes)
 }
 
@@ -129,10 +142,11 @@ impl Keeping<'_> {
         if is_of_host && is_failure && self.route_keeps(result) {
             return if lacks_room() { Fate::LacksRoom } else { Fate::Kept };
         }
-        let can_bounce = envelope.wants_bounce(recipient);
+        let can_bounce = can_bounce(queue, self.own_hosts, message, recipient);
         let is_by_person = self.is_by_operator || envelope.is_returning(recipient);
         let is_backscatter = is_of_host
             && is_stranger
+            && !(envelope.rejection_count(recipient) > 0 && self.is_listed(recipient))
             && !envelope.extensions.tagged.is_sender_verified
             && is_unknown_recipient(&result.diagnostic);
         let may_leave = !queue.awaits_bounces()
@@ -177,9 +191,13 @@ impl Keeping<'_> {
                 || envelope.recovered_after_ms(number).is_some();
         }
         // A server that has lost its table of users knows nobody.
-        let is_listed = queue.lookup_mailbox(address) == MailboxLookup::Found;
-        let is_believed = self.confirmed.contains(&number) && (was_kept || !is_listed);
+        let is_believed = self.confirmed.contains(&number) && (was_kept || !self.is_listed(number));
         keeps && route.is_some_and(|(_, route)| route.wait_if_refused.is_on()) && !is_believed
+    }
+
+    fn is_listed(&self, recipient: u16) -> bool {
+        let address = &self.message.envelope.recipients[usize::from(recipient)].address;
+        self.queue.lookup_mailbox(address) == MailboxLookup::Found
     }
 
     fn has_room(&self, recipient: u16) -> bool {

@@ -123,6 +123,7 @@ impl Results {
         is_by_operator: bool,
     ) -> Vec<u16> {
         let mut awaited = Vec::new();
+        let mut leaving = Vec::new();
         for result in results.iter_mut().filter(|it| it.is_failure()) {
             let config = self.context.config.get();
             let is_bounce_withheld = self.notifier.would_withhold(message, source);
@@ -130,6 +131,7 @@ impl Results {
             let keeping = Keeping {
                 queue: &lock(&self.context.queue),
                 settings: &config.settings,
+                own_hosts: &self.context.own_hosts,
                 message,
                 free_bytes,
                 confirmed: source.host.as_ref().map_or(&[], |host| &host.confirmed),
@@ -137,11 +139,15 @@ impl Results {
                 is_bounce_withheld,
             };
             match keeping.fate(result, source.host.is_some()) {
-                Fate::Leaves => {}
+                Fate::Leaves => leaving.push(result.recipient),
                 Fate::LacksRoom => self.context.counters.rejected_full.inc(),
                 Fate::AwaitsBounce => awaited.push(result.recipient),
                 Fate::Kept => result.status = DeliveryStatus::Kept,
             }
+        }
+        // The message stays anyway, and its sender gets one bounce instead of two.
+        if !awaited.is_empty() {
+            awaited.append(&mut leaving);
         }
         awaited
     }

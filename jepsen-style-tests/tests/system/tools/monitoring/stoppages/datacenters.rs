@@ -159,7 +159,7 @@ fn p1_an_operators_route_gets_a_detour_before_its_denial_bounces_mail() {
     // A wide route has no postmaster to ask, and a temporary denial looks like throttling.
     let deferring = Site::start();
     deferring.deny_with("450 4.7.1 Client host rejected: cannot find your hostname");
-    fleet.run("la", &format!("route set .wide.example --to 127.0.0.1:{}", site.port));
+    fleet.run("la", &format!("route set .wide.example --to 127.0.0.1:{} --wait-if-refused false", site.port));
     fleet.route("test.example", &format!("127.0.0.1:{}", deferring.port));
     // No check sees a denial that follows RCPT.
     let late = Site::start();
@@ -176,7 +176,7 @@ fn p1_an_operators_route_gets_a_detour_before_its_denial_bounces_mail() {
     let counts = || sites.map(|it| it.server.count());
     wait_for("its fate", PATIENCE, || counts() == [1; 4] || fleet.maillog("lv").contains("status=bounced"));
     assert_eq!(counts(), [1; 4]);
-    assert_refused(&fleet, "la", "route check a.wide.example", "that it took before: 550 5.7.1");
+    assert_refused(&fleet, "la", "route check a.wide.example", "it would not go: 550 5.7.1");
     assert_refused(&fleet, "la", "route check test.example", "it defers mail from this address");
     // Other datacenters are judged as the leader is.
     site.deny_with("530 5.7.0 Must issue a STARTTLS command first");
