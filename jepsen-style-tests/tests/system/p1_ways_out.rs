@@ -144,9 +144,9 @@ fn p1_a_server_that_has_lost_its_users_bounces_nothing() {
     let list = nodes.dir().join("recipients.txt");
     std::fs::write(&list, "ann\nbob\n").unwrap();
     nodes.insist(&["mailbox", "load", "clinic.example", list.to_str().unwrap()]);
-    send(&mut stranger(&nodes), "kim@lab.example", "bob@clinic.example", "text");
+    send(&mut stranger(&nodes), "lee@lab.example", "bob@clinic.example", "text");
     assert!(wait_rejected(&nodes, 1).contains("bob@"), "a listed address does not bounce at once");
-    senders.set_refusal("RCPT TO:<kim@", Some("550 5.7.26 unsigned"));
+    senders.set_refusal("RCPT TO:<lee@", Some("550 5.7.26 unsigned"));
     wait_for("its failed bounce", PATIENCE, || {
         let listed = run(&nodes, "queue list --state rejected");
         if listed.contains("bob@") && !listed.contains("its bounce failed") {
