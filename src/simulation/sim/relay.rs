@@ -285,7 +285,11 @@ impl Files {
                 tokio::spawn(submitters::run(cluster.clone(), relay.intake_and_delivery().0, ledger.clone()));
             }
             tokio::spawn(judged_mail::run(cluster.clone(), relay.intake_and_delivery(), ledger.clone()));
-            tokio::spawn(super::operator::run(cluster.clone(), relay.intake_and_delivery().0));
+            tokio::spawn(super::operator::run(
+                cluster.clone(),
+                relay.intake_and_delivery().0,
+                ledger.clone(),
+            ));
             tokio::spawn(record_writers::run(cluster.clone(), relay.intake_and_delivery(), ledger));
             let (orders, mut given) = mpsc::unbounded_channel();
             {
