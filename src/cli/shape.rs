@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::num::NonZeroU64;
 
 use holdfast_control::admin::answers::shape::{Shape, WaitingDomain};
 use holdfast_core::text::{Table, counted, short_duration};
@@ -58,8 +59,12 @@ pub(super) fn summary(domain: &WaitingDomain) -> String {
 
 /// Returns the lines of the table of domains by age, with each reason below its domain.
 pub(super) fn table(shape: &Shape) -> Vec<String> {
+    let rejected = shape.rejected.map(|count| {
+        let count = counted(count.get(), "rejected recipient");
+        format!("mail is kept for {count}; see `holdfast queue list --state rejected`")
+    });
     if shape.recipients == 0 {
-        return vec!["no mail waits".into()];
+        return vec![rejected.unwrap_or_else(|| "no mail waits".into())];
     }
     let digits = shape.recipients.to_string().len().max(5);
     let mut table = Table::new(1).left("domain", name_columns(&shape.domains)).right("total", digits);
@@ -87,6 +92,7 @@ pub(super) fn table(shape: &Shape) -> Vec<String> {
     }
     let more = shape.domain_count.saturating_sub(shape.domains.len());
     lines.extend((more > 0).then(|| format!("and {}; --limit shows more", counted(more, "smaller domain"))));
+    lines.extend(rejected);
     lines
 }
 
@@ -108,6 +114,7 @@ pub(super) fn sum(shapes: &[(&str, Shape)], limit: usize) -> Shape {
         all.domain_count = all.domain_count.max(shape.domain_count);
         shape.domains.iter().for_each(|it| by_domain.entry(&it.domain).or_default().push((name, it)));
     }
+    all.rejected = NonZeroU64::new(shapes.iter().filter_map(|(_, it)| it.rejected).map(u64::from).sum());
     all.domain_count = all.domain_count.max(by_domain.len());
     for mut parts in by_domain.into_values() {
         parts.sort_by_key(|(_, part)| Reverse(part.recipients));

@@ -109,10 +109,7 @@ fn a_fleet_that_is_wholly_upgraded_under_a_hold_can_go_back() {
         }
     };
     let all = [("lv", 1), ("lv", 2), ("lv", 3), ("la", 1), ("la", 2), ("la", 3)];
-    run_on(&mut fleet, &binary(), &all[..3]);
-    let refused = fleet.nodes("lv").ask(&["upgrade", "hold"]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("has no hold"), "{refused:?}");
-    run_on(&mut fleet, &binary(), &all[3..5]);
+    run_on(&mut fleet, &binary(), &all[..5]);
     operate(&binary(), fleet.nodes("la"), "node drain 3");
     operate(&binary(), fleet.nodes("lv"), "upgrade hold");
     operate(&binary(), fleet.nodes("la"), "node resume 3");

@@ -126,6 +126,7 @@ fn p1_a_server_that_has_lost_its_users_bounces_nothing() {
         send(&mut client, "kim@lab.example", &format!("{to}@clinic.example"), "text");
     }
     assert!(wait_rejected(&nodes, 4).contains("User unknown"));
+    assert!(run(&nodes, "queue shape").contains("4 rejected recipients"));
     run(&nodes, "queue retry --state rejected");
     wait_for("another try", PATIENCE, || {
         nodes.maillog(nodes.wait_leader()).matches("status=deferred").count() >= 8
@@ -154,6 +155,31 @@ fn p1_a_server_that_has_lost_its_users_bounces_nothing() {
         }
         listed.contains("its bounce failed")
     });
+}
+
+#[test]
+fn p8_a_flood_to_unknown_users_shares_its_probes() {
+    let mailboxes = Customer::start();
+    let senders = Customer::start();
+    let settings = "mynetworks = 192.0.2.1\nrelay_domains = clinic.example\nin_flow_delay = 0\n\
+                    relay_recipient_maps = inline:{ann@clinic.example=x}";
+    let Some(server) = postfix(free_port(), &mailboxes, settings) else { return };
+    let nodes = start("");
+    nodes.route("clinic.example", &server.address());
+    nodes.route("lab.example", senders.address());
+    let mut client = stranger(&nodes);
+    send(&mut client, "kim@lab.example", "ann@clinic.example", "text");
+    nodes.wait_drained(PATIENCE);
+    nodes.insist(&["route", "pause", "clinic.example", "--because", "a backlog"]);
+    (0..500)
+        .for_each(|n| drop(send(&mut client, "kim@lab.example", &format!("u{n}@clinic.example"), "spam")));
+    nodes.insist(&["route", "resume", "clinic.example"]);
+    wait_for("the first 300 bounces", PATIENCE, || senders.count() >= 300);
+    let log = server.maillog();
+    let asked_twice = (0..300).filter(|n| log.matches(&format!("to=<u{n}@")).count() > 1).count();
+    assert!(asked_twice < 100, "{asked_twice} probes");
+    nodes.wait_drained(PATIENCE);
+    assert!(bounces(&senders, "kim") >= 500);
 }
 
 #[test]
@@ -290,8 +316,10 @@ fn neither_a_wrong_host_nor_an_old_file_gets_the_waiting_mail() {
 
     let file = nodes.dir().join("routes.toml");
     std::fs::write(&file, nodes.insist(&["export"]).stdout).unwrap();
-    nodes.insist(&["route", "set", "clinic.example", "--to", wrong.address(), "--force"]);
     nodes.insist(&["route", "pause", "clinic.example", "--because", "repair"]);
+    let paused = nodes.ask(&["route", "set", "clinic.example", "--to", wrong.address()]);
+    assert!(said(&paused).contains("Relay access denied"), "{}", said(&paused));
+    nodes.insist(&["route", "set", "clinic.example", "--to", wrong.address(), "--force"]);
     let applied = said(&nodes.insist(&["apply", file.to_str().unwrap(), "--yes"]));
     assert!(applied.contains("clinic.example stays paused"), "{applied}");
     assert_eq!(nodes.status().unwrap()["pauses"][0]["because"], "repair");
@@ -302,6 +330,15 @@ fn neither_a_wrong_host_nor_an_old_file_gets_the_waiting_mail() {
         run(&nodes, "queue retry --all");
         right.count() == 1
     });
+}
+
+#[test]
+fn a_route_that_asks_for_sender_checks_in_vain_is_named() {
+    let nodes = start("");
+    let words = "--dmarc checks no sender until";
+    assert!(!run(&nodes, "status").contains(words));
+    assert!(run(&nodes, "route set clinic.example --to 127.0.0.1:1 --dmarc record").contains(words));
+    wait_for("the warning", PATIENCE, || run(&nodes, "status").contains(words));
 }
 
 #[test]

@@ -218,6 +218,28 @@ fn p9_saved_mail_waits_for_its_lost_route_and_the_report_outlives_a_second_fork(
 }
 
 #[test]
+fn p9_saved_mail_to_a_lost_tls_partner_does_not_leave_in_the_clear() {
+    let smarthost = Customer::start();
+    let relays = "[smtp]\nrelay_networks = [\"127.0.0.0/8\"]";
+    let mut nodes = Nodes::start_with(|_, text| text.replace("[smtp]", relays));
+    ["*", "client.test.example"].iter().for_each(|domain| nodes.route(domain, smarthost.address()));
+    copy(&mut nodes, &[1, 2]);
+    nodes.set_route("client.test.example", &["--tls-partners", "partner.example"]);
+    send(&nodes, 1, "r@partner.example", "secret", 2);
+    ["later.example", "last.example"].iter().for_each(|domain| nodes.route(domain, smarthost.address()));
+    nodes.kill_all();
+    put_back(&nodes, &[1, 2]);
+    [1, 2].iter().for_each(|id| nodes.start(*id));
+    nodes.route("own.example", smarthost.address());
+    nodes.start(3);
+    let report = &reports(&nodes, &[3])[0];
+    assert_eq!([&report["saved"], &report["held"]], [2, 2]);
+    send(&nodes, 1, "r@other.example", "plain", 1);
+    wait_for("the other mail", PATIENCE, || nodes.queued() == Some(2));
+    assert_eq!(smarthost.count(), 1);
+}
+
+#[test]
 fn p9_two_intact_nodes_of_five_save_their_mail_once() {
     let customer = Customer::start();
     customer.set_down(true);

@@ -1,5 +1,8 @@
 //! The operations on waiting mail.
 
+use std::num::NonZeroU64;
+
+use holdfast_base::sync::lock;
 use holdfast_base::tls::operator::Role;
 use holdfast_tenancy::activity::Topic;
 use serde::{Deserialize, Serialize};
@@ -49,7 +52,8 @@ impl Operation for ShowShape {
 
     async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
         let shape = context.operations.delivery.shape(self.limit.min(SHAPE_DOMAINS_MAX));
-        answer.end(Shape::from(&shape)).await
+        let rejected = NonZeroU64::new(lock(&context.operations.queue).rejected().usage(None).items);
+        answer.end(Shape { rejected, ..Shape::from(&shape) }).await
     }
 }
 

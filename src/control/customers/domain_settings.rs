@@ -34,8 +34,7 @@ pub fn offered() -> impl Iterator<Item = (&'static NamedSetting<DomainSettings>,
 impl Caller {
     /// True if the service checks SPF, DKIM and DMARC, so that the setting `dmarc` has an effect.
     pub fn checks_senders(&self) -> bool {
-        let facts = self.service.operations.facts.get();
-        facts.config.as_ref().is_some_and(|config| !config.authentication.domain.is_empty())
+        self.service.operations.checks_senders()
     }
 }
 

@@ -266,6 +266,7 @@ impl Operations {
                 .chain(self.kept_rejections())
                 .chain(ending::lines(&endings, true))
                 .chain(self.unused_logins())
+                .chain(self.missing_sender_checks())
                 .chain(self.log_stores().failures())
                 .chain(self.fleet_drift())
                 .chain(capacity.iter().filter_map(Capacity::warning))

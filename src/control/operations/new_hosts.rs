@@ -51,21 +51,18 @@ impl Operations {
         refusal.map_or(Ok(()), |reply| {
             Err(OperationError::Refused(format!(
                 "the route is unchanged, because its new host refuses mail for {domain}: {reply}; mail for {} \
-                 would go there at once: correct the host, or add --force",
+                 would go there: correct the host, or add --force",
                 counted(waiting, "recipient")
             )))
         })
     }
 
-    /// Returns the domain with the most mail that the route `name` would send now, and all such recipients.
+    /// Returns the domain with the most mail that the route `name` would send, also after a pause, and all such recipients.
     fn mail_to_move(&self, name: &str) -> Option<(String, u64)> {
         let queue = lock(&self.queue);
         let is_under =
             |domain: &str| domain == name || queue.route(domain).map_or("*", |(own, _)| own) == name;
-        let domains = queue
-            .backlog()
-            .domains()
-            .filter(|(domain, _)| is_under(domain) && queue.pause_covering(domain).is_none());
+        let domains = queue.backlog().domains().filter(|(domain, _)| is_under(domain));
         let counts = Vec::from_iter(domains.map(|(domain, it)| (it.recipients - it.on_hold, domain)));
         let (_, largest) = counts.iter().max().filter(|(count, _)| *count > 0)?;
         Some(((*largest).into(), counts.iter().map(|(count, _)| count).sum()))

@@ -35,6 +35,7 @@ use holdfast_core::queue::command::Command;
 use holdfast_core::queue::drill_domain;
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::quarantine::options::Profile;
+use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsMin, TlsPolicy};
 use holdfast_relay::deliver::host::next_hop::pending_under;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
@@ -116,6 +117,8 @@ impl RouteSet {
     }
 }
 
+const NO_SENDER_CHECKS: &str = "--dmarc checks no sender until the node files have [authentication] domain";
+
 /// A remark on a valid route that may not do what the operator expects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteNote {
@@ -135,6 +138,8 @@ pub enum RouteNote {
     NoClientCertificate,
     /// The route asks for the profile `full`, and this node has no such scanner.
     NoFullScanner,
+    /// The route asks for the sender checks, and this node makes none.
+    NoSenderChecks,
     /// TLS 1.3 is the minimum, and TLS is opportunistic.
     TlsMinOpportunistic,
     /// TLS 1.3 is the minimum, and TLS is off.
@@ -158,6 +163,7 @@ impl fmt::Display for RouteNote {
             }
             Self::WasHeld => "a held route keeps no options: those not named have their defaults",
             Self::GuardLifted => "it is no longer a customer route: its hosts may have any address and port",
+            Self::NoSenderChecks => NO_SENDER_CHECKS,
             Self::PinsKept => "the pinned keys stay: if the new hosts have others, use --pin or --no-pin",
             Self::LoginLost => "[delivery] credentials has a login for an old host, and none for the new",
             Self::LoginUnverified => {
@@ -325,6 +331,22 @@ impl Operations {
         unused.into_iter().map(|(host, warning)| (host.map(Into::into), warning)).collect()
     }
 
+    /// True if this node checks SPF, DKIM and DMARC, so that the option `dmarc` has an effect.
+    pub fn checks_senders(&self) -> bool {
+        self.facts.get().config.as_ref().is_some_and(|config| !config.authentication.domain.is_empty())
+    }
+
+    /// Returns the warning for routes that ask for sender checks in vain.
+    pub(super) fn missing_sender_checks(&self) -> Option<String> {
+        if self.checks_senders() {
+            return None;
+        }
+        let queue = lock(&self.queue);
+        let asks = |route: &DomainSettings| route.dmarc != DmarcAction::Off;
+        let (name, _) = queue.routes().iter().find(|(_, entry)| entry.route.as_ref().is_some_and(asks))?;
+        Some(format!("route {name}: {NO_SENDER_CHECKS}"))
+    }
+
     /// Names what this node's files lack for `route`, and the logins that just miss it.
     fn notes_on_node_file(&self, domain: &str, route: &DomainSettings) -> Vec<RouteNote> {
         let lacks_certificate =
@@ -333,6 +355,8 @@ impl Operations {
         let scorer = self.handles.scanners.section().scorer(route.filter_profile);
         let falls_back = route.filter_profile == Profile::Full && scorer == Some(Scanner::Local);
         notes.extend(falls_back.then_some(RouteNote::NoFullScanner));
+        let is_unchecked = route.dmarc != DmarcAction::Off && !self.checks_senders();
+        notes.extend(is_unchecked.then_some(RouteNote::NoSenderChecks));
         if !route.guarded && !route.hosts.is_empty() && !self.has_login(route) {
             let is_near = |host: &Option<String>| {
                 domain == "*" || route.hosts.iter().any(|(name, _)| Some(name) == host.as_ref())

@@ -91,6 +91,7 @@ impl Report {
         let (_, expires_at) = status.kept();
         let expires_on = expires_at.map(|at| Zone::default().format(at, DAY_FORMAT));
         let DomainStatus { state, detail, remedy, reply, waiting, rejected, .. } = status;
+        let detail = if name == "*" { detail.replace("Your mail server", "Your smarthost") } else { detail };
         Report {
             domain: name.into(),
             state,
@@ -433,9 +434,10 @@ fn outage_text(news: News, since: Timestamp, reports: &[Report], reader: Reader<
             lines.extend(
                 (report.waiting > 0).then(|| format!("\nRecipients waiting: {}", thousands(report.waiting))),
             );
-            lines.extend(
-                report.expires_at.map(|at| format!("The oldest mail is returned to its sender on {at}.")),
-            );
+            lines.extend(report.expires_at.map(|at| match reader {
+                Reader::Contact { .. } => format!("The oldest mail is returned to its sender on {at}."),
+                Reader::Postmaster => format!("End of the oldest mail's lifetime: {at}"),
+            }));
         }
         lines.extend((report.rejected > 0).then(|| {
             let count = counted(thousands(report.rejected), "rejected message");

@@ -1,5 +1,7 @@
 //! Pure. The answer to `queue_shape`.
 
+use std::num::NonZeroU64;
+
 use holdfast_relay::deliver::shape::{AGE_BOUNDS_S, DomainShape, DomainState, QueueShape};
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +20,9 @@ pub struct Shape {
     pub domain_count: usize,
     /// The largest domains, largest first.
     pub domains: Vec<WaitingDomain>,
+    /// The rejected recipients, which the other fields leave out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejected: Option<NonZeroU64>,
 }
 
 /// A domain for which mail waits.
@@ -59,6 +64,7 @@ impl From<&QueueShape> for Shape {
             oldest_age_s: shape.total.oldest_s,
             domain_count: shape.domain_count,
             domains: shape.domains.iter().map(WaitingDomain::from).collect(),
+            rejected: None,
         }
     }
 }

@@ -64,7 +64,8 @@ pub(crate) struct Keeping<'a> {
     pub(crate) is_bounce_withheld: bool,
 }
 
-fn is_unknown_recipient(why: &Diagnostic) -> bool {
+/// True if a host has said that it does not know the recipient.
+pub(crate) fn is_unknown_recipient(why: &Diagnostic) -> bool {
     matches!(why.code, DiagnosticCode::Reply(code) if names_unknown_recipient(code, &why.text))
 }
 

@@ -455,8 +455,9 @@ impl Worker<'_> {
         let destination = self.destination;
         let (TransactionEnd::Done(results) | TransactionEnd::Lost(results, _)) = end else { return };
         let has_delivered = results.iter().any(AttemptResult::is_delivered);
+        // A host that works through a flood to unknown users gets more connections, as for other mail.
         let report_up = || {
-            if has_delivered {
+            if has_delivered || !findings.confirmed.is_empty() {
                 lock(scheduler).delivered(destination, job.parties, self.context.now_ms())
             } else {
                 lock(scheduler).answered(destination)

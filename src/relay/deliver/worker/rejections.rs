@@ -10,6 +10,9 @@
 //!   address, the size or the content.
 //! - A denial of relaying or of the client bounces at the fifth try, even if the host accepts other
 //!   addresses, or says so only after the data.
+//!
+//! In a flood to unknown users, one probe serves the next few rejections of its own session. It
+//! serves no other session, because the host may have been restarted without its users since.
 
 use std::collections::BTreeSet;
 
@@ -28,6 +31,13 @@ use crate::deliver::client::recipient_probe::denies_client;
 use crate::deliver::client::refusal::{Rejection, Verdict, is_denial, refuses_account};
 use crate::deliver::client::transaction_end::Findings;
 use crate::deliver::host::next_hop::{HostSource, NextHop, is_routed};
+use crate::deliver::results::keeping::is_unknown_recipient;
+
+/// Waiting recipients of a domain from which its unknown ones share probes.
+const FLOOD_RECIPIENTS: u64 = 100;
+/// Further transactions that a probe serves. The session then ends, before Postfix would delay each
+/// reply for its tenth error.
+const SHARING_TRANSACTIONS: u64 = 7;
 
 /// True if a host that accepts `to` must have its table of users. It may know its postmaster without.
 fn is_proof(to: &Mailbox) -> bool {
@@ -107,6 +117,10 @@ impl Worker<'_> {
                 }
                 continue;
             };
+            if self.shares_probe(connection, domain, &rejections) {
+                findings.confirmed.extend(numbers);
+                continue;
+            }
             recipients.sort_by_key(|known| rejected.contains(&known));
             let postmaster =
                 Mailbox::parse(&format!("postmaster@{domain}")).ok().filter(|_| !recipients.is_empty());
@@ -125,6 +139,9 @@ impl Worker<'_> {
             let (verdict, taken) = rejection.judge(connection, is_usable).await;
             if taken.is_some_and(|to| is_proof(&to)) {
                 findings.confirmed.extend(numbers);
+                let is_same_session = is_usable && !connection.needs_new_connection;
+                connection.proven_domain = (is_same_session && verdict == Verdict::Rejected)
+                    .then(|| (domain.into(), connection.transactions));
             }
             findings.refuses_all |= verdict == Verdict::Refusing;
             let again = self.context.repeated.defer(verdict, message.id, rejections);
@@ -133,6 +150,27 @@ impl Worker<'_> {
                 findings.parts.push(again);
             }
         }
+    }
+
+    /// True if an earlier probe of this session confirms `rejections`.
+    fn shares_probe(
+        &self,
+        connection: &mut Connection,
+        domain: &str,
+        rejections: &[&mut AttemptResult],
+    ) -> bool {
+        let Some((proven, at)) = connection.proven_domain.take() else { return false };
+        let since = connection.transactions - at;
+        let waiting = lock(&self.context.queue).backlog().of(domain).map_or(0, |it| it.recipients);
+        let is_shared = proven == domain
+            && since <= SHARING_TRANSACTIONS
+            && waiting >= FLOOD_RECIPIENTS
+            && rejections.iter().all(|it| is_unknown_recipient(&it.diagnostic));
+        if is_shared {
+            connection.proven_domain = Some((proven, at));
+            connection.needs_new_connection |= since == SHARING_TRANSACTIONS;
+        }
+        is_shared
     }
 
     /// Notes a denial of our address that followed RCPT, so that the mail tries another datacenter.

@@ -303,6 +303,7 @@ impl Dialer {
             transactions: 0,
             reports_system_failure: false,
             accepted_sender: false,
+            proven_domain: None,
             is_tls_confirmed: false,
             has_delivered: false,
             opened: clock::now(),
