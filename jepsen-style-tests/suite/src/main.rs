@@ -6,11 +6,13 @@
 //! | `test` | derives a test's set and load from its place |
 //! | `times` | reads and writes `times.txt`: what each slow test takes |
 //! | `pool` | decides which test starts next |
+//! | `pace` | measures how slow the machine is |
 //! | `pressure` | measures how busy the cores are |
 //! | `process` | runs one test, with a timeout and without foreign programs |
 //! | `summary` | reports failures, skipped tests and the slowest ones |
 
 mod discover;
+mod pace;
 mod pool;
 mod pressure;
 mod process;
@@ -25,10 +27,11 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
+use crate::pace::Pace;
 use crate::pool::{Job, Pool};
 use crate::pressure::Pressure;
 use crate::process::{Finished, Running, Surroundings};
-use crate::test::Set;
+use crate::test::{Load, Set};
 use crate::times::Times;
 
 const USAGE: &str = "\
@@ -164,7 +167,7 @@ fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     let factor = if discover::is_optimized(options.profile.as_deref()) { 1 } else { UNOPTIMIZED_FACTOR };
     let weights = Vec::from_iter(tests.iter().map(|test| factor * times.weight(&test.name())));
     let jobs = tests.into_iter().zip(weights).collect();
-    let finished = run_jobs(jobs, options)?;
+    let finished = run_jobs(jobs, &|name| factor as u32 * times.cpu_of(name), options)?;
     print!("{}", summary::text(&finished, options.seed, build_time, started.elapsed() - build_time));
     print!("{}", summary::left_out(built));
     if skipped > 0 {
@@ -177,8 +180,12 @@ fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     Ok(ExitCode::from(u8::from(finished.iter().any(Finished::failed))))
 }
 
-/// Runs every job once and prints a line as each ends.
-fn run_jobs(jobs: Vec<Job>, options: &Options) -> std::io::Result<Vec<Finished>> {
+/// Runs every job once and prints a line as each ends. `usual_cpu` gives a test's CPU time by its name.
+fn run_jobs(
+    jobs: Vec<Job>,
+    usual_cpu: &dyn Fn(&str) -> Duration,
+    options: &Options,
+) -> std::io::Result<Vec<Finished>> {
     let total = jobs.len();
     let mut pool = Pool::new(jobs, std::thread::available_parallelism().map_or(1, usize::from));
     let host_path = if options.bare { OsString::new() } else { foreign_programs::host_path() };
@@ -186,6 +193,7 @@ fn run_jobs(jobs: Vec<Job>, options: &Options) -> std::io::Result<Vec<Finished>>
     let mut running = Vec::new();
     let mut finished = Vec::new();
     let mut pressure = Pressure::new();
+    let mut pace = Pace::default();
     let mut cpu = process::cpu_of_children()?;
     while finished.len() < total {
         while (running.is_empty() || !options.no_capture)
@@ -201,6 +209,11 @@ fn run_jobs(jobs: Vec<Job>, options: &Options) -> std::io::Result<Vec<Finished>>
             println!("{:>4}/{total} {}", finished.len() + 1, summary::line(&test));
             if test.failed() && !options.no_capture {
                 println!("---- {}\n{}", test.name, test.output);
+            }
+            // Simulations slow down by another factor than processes do, and have no deadlines.
+            if !test.failed() && test.load != Load::Background {
+                pace.note(usual_cpu(&test.name), test.cpu);
+                pool.set_slowness(pace.slowness_percent());
             }
             finished.push(test);
         }

@@ -20,6 +20,8 @@ pub struct Pool {
     running: BTreeMap<usize, u64>,
     /// The room in which no waiting test fitted. It saves searching again until that changes.
     tried_room: Option<u64>,
+    /// The percentage of its weight that a test takes on this machine.
+    slowness_percent: u64,
 }
 
 impl Pool {
@@ -34,7 +36,7 @@ impl Pool {
                 Load::Shared => (*weight).clamp(1, capacity),
             };
         }
-        Pool { cores, waiting: jobs, running: BTreeMap::new(), tried_room: None }
+        Pool { cores, waiting: jobs, running: BTreeMap::new(), tried_room: None, slowness_percent: 100 }
     }
 
     /// Takes a test that fits beside the running ones, with its lane.
@@ -42,7 +44,12 @@ impl Pool {
     /// While the machine `is_busy` there is no room, unless no test runs that could be the cause.
     pub fn start_next(&mut self, is_busy: bool) -> Option<(usize, Test)> {
         let taken: u64 = self.running.values().sum();
-        let room = if is_busy && taken > 0 { 0 } else { self.cores as u64 * FILL_PERCENT - taken };
+        let capacity = self.cores as u64 * FILL_PERCENT;
+        let room = match taken {
+            0 => capacity,
+            _ if is_busy => 0,
+            _ => (100 * capacity / self.slowness_percent).saturating_sub(taken),
+        };
         if self.tried_room == Some(room) {
             return None;
         }
@@ -61,6 +68,10 @@ impl Pool {
         let (test, weight) = self.waiting.remove(index);
         self.running.insert(lane, weight);
         Some((lane, test))
+    }
+
+    pub fn set_slowness(&mut self, percent: u64) {
+        self.slowness_percent = percent;
     }
 
     pub fn release(&mut self, lane: usize) {
@@ -107,6 +118,16 @@ mod tests {
         assert!(pool.start_next(true).is_some());
         assert!(pool.start_next(true).is_none());
         assert!(pool.start_next(false).is_some());
+    }
+
+    #[test]
+    fn a_slow_machine_gets_fewer_tests_at_a_time_and_still_the_heaviest() {
+        let started = |weight| {
+            let mut pool = Pool::new(vec![(forged("system", "a"), weight); 9], 2);
+            pool.set_slowness(200);
+            std::iter::from_fn(|| pool.start_next(false)).count()
+        };
+        assert_eq!([started(20), started(150)], [4, 1]);
     }
 
     #[test]

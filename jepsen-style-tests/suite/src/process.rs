@@ -10,6 +10,8 @@ use foreign_programs::{Links, SKIPPED};
 
 use crate::test::{Load, Test};
 
+/// Simulations free and take large buffers all the time. Returning each to the kernel costs a tenth of their time.
+const KEEP_FREED_MEMORY: &str = "glibc.malloc.trim_threshold=268435456:glibc.malloc.mmap_threshold=33554432";
 /// The variables from which our own tests, proptest and shuttle take their seeds.
 const SEED_VARIABLES: [&str; 3] = ["HOLDFAST_SUITE_SEED", "PROPTEST_RNG_SEED", "SHUTTLE_RANDOM_SEED"];
 
@@ -83,6 +85,9 @@ impl Running {
         command.envs(
             SEED_VARIABLES.into_iter().filter(is_ours).map(|name| (name, surroundings.seed.to_string())),
         );
+        if test.load() == Load::Background {
+            command.env("GLIBC_TUNABLES", KEEP_FREED_MEMORY);
+        }
         let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
         Ok(Running {
             name: test.name(),

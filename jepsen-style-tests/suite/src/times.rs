@@ -1,6 +1,7 @@
 //! Reads and writes `times.txt`, by which tests are weighed and the slowest start first.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::process::{Finished, Outcome};
 use crate::test::{Load, Test};
@@ -34,6 +35,11 @@ impl Times {
         self.0.get(name).map_or(0, |(seconds, _)| *seconds)
     }
 
+    /// Returns a test's CPU time; 0 for a quick or new one.
+    pub fn cpu_of(&self, name: &str) -> Duration {
+        Duration::from_secs(self.0.get(name).map_or(0, |(_, cpu)| *cpu))
+    }
+
     /// Returns the percentage of a core that a test takes on average.
     pub fn weight(&self, name: &str) -> u64 {
         // Recorded CPU seconds are rounded down.
@@ -63,8 +69,6 @@ impl Times {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

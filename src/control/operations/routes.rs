@@ -119,6 +119,10 @@ impl RouteSet {
 
 const NO_SENDER_CHECKS: &str = "--dmarc checks no sender until the node files have [authentication] domain";
 
+fn asks_for_sender_checks(route: &DomainSettings) -> bool {
+    !matches!(route.dmarc, DmarcAction::Auto | DmarcAction::Off)
+}
+
 /// A remark on a valid route that may not do what the operator expects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteNote {
@@ -342,8 +346,10 @@ impl Operations {
             return None;
         }
         let queue = lock(&self.queue);
-        let asks = |route: &DomainSettings| route.dmarc != DmarcAction::Off;
-        let (name, _) = queue.routes().iter().find(|(_, entry)| entry.route.as_ref().is_some_and(asks))?;
+        let (name, _) = queue
+            .routes()
+            .iter()
+            .find(|(_, entry)| entry.route.as_ref().is_some_and(asks_for_sender_checks))?;
         Some(format!("route {name}: {NO_SENDER_CHECKS}"))
     }
 
@@ -355,7 +361,7 @@ impl Operations {
         let scorer = self.handles.scanners.section().scorer(route.filter_profile);
         let falls_back = route.filter_profile == Profile::Full && scorer == Some(Scanner::Local);
         notes.extend(falls_back.then_some(RouteNote::NoFullScanner));
-        let is_unchecked = route.dmarc != DmarcAction::Off && !self.checks_senders();
+        let is_unchecked = asks_for_sender_checks(route) && !self.checks_senders();
         notes.extend(is_unchecked.then_some(RouteNote::NoSenderChecks));
         if !route.guarded && !route.hosts.is_empty() && !self.has_login(route) {
             let is_near = |host: &Option<String>| {
