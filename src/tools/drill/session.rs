@@ -191,6 +191,7 @@ impl Session {
             "the leader delivers nothing to {}: see its mail log, and --sink",
             self.sink.address
         );
+        let before = Balance::of_all(&link.poll_all().await);
         timeline.progress(&format!("trying the real routes from every node{of}"));
         Ok(Setup {
             secret: link.secret.clone(),
@@ -198,7 +199,7 @@ impl Session {
             started_unix_ms: timeline.started_unix_ms,
             members: survey.members,
             smtp,
-            before: Balance::of_all(&link.poll_all().await),
+            before,
             search_proven,
             routes: Box::pin(link.survey_routes()).await,
             datacenters: Vec::new(),
