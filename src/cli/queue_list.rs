@@ -61,9 +61,10 @@ pub(super) fn show(id: String, access: &Access) -> anyhow::Result<()> {
 
 /// Returns the error for an id that none of the answering clusters has.
 pub(super) fn not_found(reach: &Reach, id: &str) -> anyhow::Error {
+    const TRACE: &str = "; if it has left or awaits its bounce, `holdfast trace` shows that";
     match Vec::from_iter(reach.sites.iter().map(Site::name).filter(|name| !name.is_empty())) {
-        names if names.is_empty() => anyhow!("{id}: no such message"),
-        names => anyhow!("{id}: no such message in {}", listed(&names)),
+        names if names.is_empty() => anyhow!("{id}: no such message{TRACE}"),
+        names => anyhow!("{id}: no such message in {}{TRACE}", listed(&names)),
     }
 }
 

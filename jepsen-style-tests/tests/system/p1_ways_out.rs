@@ -158,7 +158,7 @@ fn p1_a_server_that_has_lost_its_users_bounces_nothing() {
 }
 
 #[test]
-fn p8_a_flood_to_unknown_users_shares_its_probes() {
+fn p8_a_flood_asks_once_for_each_unknown_user() {
     let mailboxes = Customer::start();
     let senders = Customer::start();
     let settings = "mynetworks = 192.0.2.1\nrelay_domains = clinic.example\nin_flow_delay = 0\n\
@@ -180,6 +180,43 @@ fn p8_a_flood_to_unknown_users_shares_its_probes() {
     assert!(asked_twice < 100, "{asked_twice} probes");
     nodes.wait_drained(PATIENCE);
     assert!(bounces(&senders, "kim") >= 500);
+}
+
+#[test]
+fn p1_a_server_that_loses_its_users_during_a_flood_bounces_no_good_mail() {
+    const UNKNOWN: Option<&str> = Some("550 5.1.1 User unknown");
+    let server = Customer::start();
+    let senders = Customer::start();
+    let nodes = start("");
+    nodes.route("clinic.example", server.address());
+    nodes.route("lab.example", senders.address());
+    let mut client = stranger(&nodes);
+    send(&mut client, "kim@lab.example", "ann@clinic.example", "text");
+    nodes.wait_drained(PATIENCE);
+    nodes.insist(&["route", "pause", "clinic.example", "--because", "a backlog"]);
+    for n in 0..300 {
+        send(&mut client, "spam@lab.example", &format!("u{n}@clinic.example"), "spam");
+        send(&mut client, "kim@lab.example", "ann@clinic.example", "text");
+    }
+    server.set_refusal("RCPT TO:<u", UNKNOWN);
+    nodes.insist(&["route", "resume", "clinic.example"]);
+    wait_for("good mail", PATIENCE, || server.count() >= 20);
+    server.set_refusal("RCPT TO:<ann", UNKNOWN);
+    // On a busy machine the flood may have ended already.
+    wait_for("its refusal", PATIENCE, || {
+        let lists = ["deferred", "rejected"].map(|state| run(&nodes, &format!("queue list --state {state}")));
+        server.count() > 300 || lists.concat().contains("User unknown")
+    });
+    nodes.insist(&["route", "pause", "clinic.example", "--because", "the repair"]);
+    wait_for("the end of all sessions", PATIENCE, || server.is_idle());
+    server.set_refusal("RCPT TO:<ann", None);
+    nodes.insist(&["route", "resume", "clinic.example"]);
+    let retry = || ["--all", "--state rejected"].map(|which| run(&nodes, &format!("queue retry {which}")));
+    wait_for("the end of the queue", PATIENCE, || {
+        retry();
+        nodes.queued() == Some(0)
+    });
+    assert_eq!((texts(&server, "ann").len(), bounces(&senders, "kim")), (301, 0));
 }
 
 #[test]

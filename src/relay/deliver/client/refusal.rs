@@ -161,6 +161,8 @@ pub(crate) struct Rejection<'a> {
     /// Addresses that the host took before, then others that it should know. Empty if it took none.
     pub(crate) recipients: &'a [Mailbox],
     pub(crate) postmaster: Option<&'a Mailbox>,
+    /// True if the host passed a probe in this session before the rejection, and so needed no repair.
+    pub(crate) was_proven: bool,
 }
 
 impl Rejection<'_> {
@@ -182,7 +184,7 @@ impl Rejection<'_> {
             let first = usize::from(theirs.is_empty() || !sender.is_ascii());
             result = probe(connection, &plan(&senders[first..]), clock::after(PROBE_TIMEOUT)).await;
             connection.needs_new_connection |= result.is_cut;
-            if self.is_outdated(connection, &result).await {
+            if !self.was_proven && self.is_outdated(connection, &result).await {
                 return (Verdict::Outdated, result.taken);
             }
         }

@@ -11,8 +11,8 @@
 //! - A denial of relaying or of the client bounces at the fifth try, even if the host accepts other
 //!   addresses, or says so only after the data.
 //!
-//! In a flood to unknown users, one probe serves the next few rejections of its own session. It
-//! serves no other session, because the host may have been restarted without its users since.
+//! A rejection counts only if the host knows its users after it, and knew them before it or repeats
+//! it. In a flood to unknown users, the last probe of the session shows that it knew them before.
 
 use std::collections::BTreeSet;
 
@@ -33,11 +33,11 @@ use crate::deliver::client::transaction_end::Findings;
 use crate::deliver::host::next_hop::{HostSource, NextHop, is_routed};
 use crate::deliver::results::keeping::is_unknown_recipient;
 
-/// Waiting recipients of a domain from which its unknown ones share probes.
+/// Waiting recipients of a domain from which its unknown ones are asked for only once.
 const FLOOD_RECIPIENTS: u64 = 100;
-/// Further transactions that a probe serves. The session then ends, before Postfix would delay each
-/// reply for its tenth error.
-const SHARING_TRANSACTIONS: u64 = 7;
+/// Transactions of a session in a flood. It then ends, before Postfix would delay each reply for its
+/// tenth error.
+const FLOOD_TRANSACTIONS: u64 = 8;
 
 /// True if a host that accepts `to` must have its table of users. It may know its postmaster without.
 fn is_proof(to: &Mailbox) -> bool {
@@ -117,10 +117,8 @@ impl Worker<'_> {
                 }
                 continue;
             };
-            if self.shares_probe(connection, domain, &rejections) {
-                findings.confirmed.extend(numbers);
-                continue;
-            }
+            let is_flood = self.is_flood(domain, &rejections);
+            let was_proven = connection.proven_domain.take().is_some_and(|it| is_flood && it == domain);
             recipients.sort_by_key(|known| rejected.contains(&known));
             let postmaster =
                 Mailbox::parse(&format!("postmaster@{domain}")).ok().filter(|_| !recipients.is_empty());
@@ -134,15 +132,16 @@ impl Worker<'_> {
                 rejected: &own,
                 recipients: &recipients,
                 postmaster,
+                was_proven,
             };
             let is_usable = is_usable && !connection.needs_new_connection;
             let (verdict, taken) = rejection.judge(connection, is_usable).await;
             if taken.is_some_and(|to| is_proof(&to)) {
                 findings.confirmed.extend(numbers);
                 let is_same_session = is_usable && !connection.needs_new_connection;
-                connection.proven_domain = (is_same_session && verdict == Verdict::Rejected)
-                    .then(|| (domain.into(), connection.transactions));
+                connection.proven_domain = is_same_session.then(|| domain.into());
             }
+            connection.needs_new_connection |= is_flood && connection.transactions >= FLOOD_TRANSACTIONS;
             findings.refuses_all |= verdict == Verdict::Refusing;
             let again = self.context.repeated.defer(verdict, message.id, rejections);
             if !again.is_empty() {
@@ -152,25 +151,10 @@ impl Worker<'_> {
         }
     }
 
-    /// True if an earlier probe of this session confirms `rejections`.
-    fn shares_probe(
-        &self,
-        connection: &mut Connection,
-        domain: &str,
-        rejections: &[&mut AttemptResult],
-    ) -> bool {
-        let Some((proven, at)) = connection.proven_domain.take() else { return false };
-        let since = connection.transactions - at;
+    /// True if `rejections` name unknown users of a domain for which much mail waits.
+    fn is_flood(&self, domain: &str, rejections: &[&mut AttemptResult]) -> bool {
         let waiting = lock(&self.context.queue).backlog().of(domain).map_or(0, |it| it.recipients);
-        let is_shared = proven == domain
-            && since <= SHARING_TRANSACTIONS
-            && waiting >= FLOOD_RECIPIENTS
-            && rejections.iter().all(|it| is_unknown_recipient(&it.diagnostic));
-        if is_shared {
-            connection.proven_domain = Some((proven, at));
-            connection.needs_new_connection |= since == SHARING_TRANSACTIONS;
-        }
-        is_shared
+        waiting >= FLOOD_RECIPIENTS && rejections.iter().all(|it| is_unknown_recipient(&it.diagnostic))
     }
 
     /// Notes a denial of our address that followed RCPT, so that the mail tries another datacenter.

@@ -68,8 +68,8 @@ pub struct Connection {
     pub reports_system_failure: bool,
     /// True once the host has accepted a MAIL command.
     pub accepted_sender: bool,
-    /// The domain for which a probe has shown that the host knows its users, and `transactions` then.
-    pub(crate) proven_domain: Option<(String, u64)>,
+    /// The domain for which the last probe has shown that the host knows its users.
+    pub(crate) proven_domain: Option<String>,
     /// True once the host can no longer reject the TLS handshake.
     is_tls_confirmed: bool,
     /// True if the last transaction delivered its message.
