@@ -37,7 +37,7 @@ const CAUGHT_UP_WITHIN: u64 = 1000;
 /// Pause between looks at how far a new member has come.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a node that is to go is kept until the others hold what it helped to acknowledge.
-const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between looks for a change that was left half done.
 const JOINT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A change of the membership is committed within this time, or nobody knows what became of it.
@@ -436,6 +436,11 @@ impl Cluster {
         if self.wait_placed_without(&staying).await { Ok(()) } else { Err(ChangeError::KeepDisk { id }) }
     }
 
+    /// True if this node leads, and the voters hold all that is committed with a placement.
+    pub(crate) async fn is_all_placed(&self) -> bool {
+        self.permit().is_some() && self.wait_placed_without(&self.voting(&self.voters())).await
+    }
+
     /// Waits a while for the nodes that stay to hold, with a placement, all that is committed now.
     async fn wait_placed_without(&self, staying: &BTreeMap<u64, Member>) -> bool {
         let now = self.raft().data_metrics().borrow_watched().cluster_committed;
@@ -457,7 +462,7 @@ impl Cluster {
     }
 
     /// The voters, as one set, or as two while they change.
-    fn configs(&self) -> Vec<BTreeSet<u64>> {
+    pub(crate) fn configs(&self) -> Vec<BTreeSet<u64>> {
         let metrics = self.raft().server_metrics();
         metrics.borrow_watched().membership_config.membership().get_joint_config().clone()
     }

@@ -1,5 +1,5 @@
 # A Prometheus configuration for one cluster. The alerts and the dashboard expect the job's name.
-# Issue the certificate with `holdfast pki operator prometheus --role read`.
+# Issue the certificate with `holdfast pki operator prometheus --role monitor`.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

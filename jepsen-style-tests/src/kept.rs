@@ -65,7 +65,7 @@ pub fn prepare(name_server: &str) -> Nodes {
             .replace("[smtp]\n", "[smtp]\ngreylist_delay = \"1s\"\n")
             .replace("[delivery]\n", "[delivery]\nca = \"pki/ca.crt\"\n");
         text += &format!("\n[dns]\nservers = [\"{name_server}\"]\ndnssec = \"off\"\n");
-        // The archived journals must outlast the default of a week.
+        // The archived journals must outlast the default.
         text += "\n[trace]\nkeep = \"36500d\"\n";
         if id == 1 {
             text += &format!(

@@ -9,6 +9,7 @@
 //! clock         time and randomness
 //! cause         errors of libraries and of the system, in plain words
 //! own_hosts     the cluster's own names and addresses
+//! machine       whether nodes share a machine
 //! limit_share   a cluster's part of a limit in a fleet
 //! reloadable    values that are replaced at run time
 //! output_state  the state of a log or journal
@@ -30,6 +31,7 @@ pub mod dns;
 pub mod health;
 pub mod http;
 pub mod limit_share;
+pub mod machine;
 pub mod output_state;
 pub mod own_hosts;
 pub mod reloadable;

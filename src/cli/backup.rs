@@ -22,6 +22,7 @@ use holdfast_storage::encryption::{KeyId, Keyring};
 use holdfast_tenancy::Timestamp;
 use holdfast_tools::backup::contents::Contents;
 use holdfast_tools::backup::{restore, take};
+use holdfast_tools::pki::bundle::BACKUP_KEY_FILE;
 use serde_json::json;
 
 use super::access::{Access, block_on, client};
@@ -37,9 +38,12 @@ pub(super) enum BackupCommand {
         /// Without a quorum, take what the answering node has, which may lack the last changes
         #[arg(long)]
         allow_stale: bool,
-        /// Also copy the file to this rclone remote, such as s3:bucket/la, and compare the copy. It needs --key-file
-        #[arg(long, value_name = "REMOTE", env = "HOLDFAST_BACKUP_COPY_TO", requires = "key_file")]
+        /// Also copy the file to this rclone remote, such as s3:bucket/la, and compare the copy
+        #[arg(long, value_name = "REMOTE", env = "HOLDFAST_BACKUP_COPY_TO")]
         copy_to: Option<String>,
+        /// Use no key. Whoever has the file can then read its addresses and second-factor secrets
+        #[arg(long, conflicts_with_all = ["copy_to", "key_file"])]
+        unencrypted: bool,
         #[command(flatten)]
         source: BackupFile,
     },
@@ -57,6 +61,7 @@ pub(super) struct BackupFile {
     #[arg(required = true)]
     file: Option<PathBuf>,
     /// The keys of an encrypted backup, in the format of `[storage] key_file`. The first encrypts
+    /// [default: backup.key beside the configuration file]
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
@@ -91,7 +96,8 @@ impl BackupFile {
     }
 
     fn keys(&self) -> anyhow::Result<Keyring> {
-        named_keyring("--key-file", self.key_file.as_deref().unwrap_or(Path::new("")))
+        let usual = Some(self.access.config.with_file_name(BACKUP_KEY_FILE)).filter(|it| it.exists());
+        named_keyring("--key-file", &self.key_file.clone().or(usual).unwrap_or_default())
     }
 
     /// Prints the last line of a command, or with `--json` its only one.
@@ -142,18 +148,29 @@ impl BackupFile {
 
 pub(super) fn run(command: &BackupCommand) -> anyhow::Result<()> {
     match command {
-        BackupCommand::Backup { allow_stale, copy_to, source } => {
-            back_up(source, *allow_stale, copy_to.as_deref())
+        BackupCommand::Backup { allow_stale, copy_to, unencrypted, source } => {
+            let keys = if *unencrypted { Keyring::default() } else { source.keys()? };
+            ensure!(
+                *unencrypted || keys.active_key().is_some(),
+                "a backup holds secrets, and there is no key for it. Make one with `(umask 077; openssl rand -hex 32 >{})` \
+                 and keep a copy, name one with --key-file, or add --unencrypted",
+                source.access.config.with_file_name(BACKUP_KEY_FILE).display()
+            );
+            back_up(source, &keys, *allow_stale, copy_to.as_deref())
         }
         BackupCommand::Restore(options) if options.finish => finish_restore(&options.source.access),
         BackupCommand::Restore(options) => run_restore(options),
     }
 }
 
-fn back_up(source: &BackupFile, allows_stale: bool, copy_to: Option<&str>) -> anyhow::Result<()> {
-    let keys = source.keys()?;
+fn back_up(
+    source: &BackupFile,
+    keys: &Keyring,
+    allows_stale: bool,
+    copy_to: Option<&str>,
+) -> anyhow::Result<()> {
     let client = client(&source.access)?;
-    let contents = block_on(Box::pin(take::take(&client, source.path(), &keys, allows_stale)))?;
+    let contents = block_on(Box::pin(take::take(&client, source.path(), keys, allows_stale)))?;
     // The cluster hears only of a backup that was copied too, so its alert covers the copies.
     if let Some(remote) = copy_to {
         let name = source.path().display();

@@ -13,7 +13,7 @@ use holdfast_base::config::Config;
 use super::access::OPERATOR_DIR;
 pub(super) use holdfast_tools::pki::bundle::write;
 use holdfast_tools::pki::bundle::{
-    NODE_FILE, OPERATOR_FILE, is_secret, is_service_file, read, service_files,
+    BACKUP_KEY_FILE, NODE_FILE, OPERATOR_FILE, is_secret, is_service_file, read, service_files,
 };
 
 /// The directory of a node's files, as the Debian package's unit expects it.
@@ -38,9 +38,15 @@ pub(super) fn write_all(dir: &Path, ids: &[u64]) -> anyhow::Result<()> {
         let names = [format!("node-{id}.toml"), format!("pki/node-{id}.crt"), format!("pki/node-{id}.key")];
         (format!("node-{id}.tar"), names.to_vec(), Some(*id))
     };
-    let operator = ids
-        .first()
-        .map(|id| ("operator.tar".into(), vec![format!("node-{id}.toml"), OPERATOR_FILE.into()], None));
+    // A datacenter that joins a service uses the first one's.
+    let backup_key = dir.join(BACKUP_KEY_FILE).exists().then(|| BACKUP_KEY_FILE.into());
+    let operator = ids.first().map(|id| {
+        (
+            "operator.tar".into(),
+            [format!("node-{id}.toml"), OPERATOR_FILE.into()].into_iter().chain(backup_key).collect(),
+            None,
+        )
+    });
     for (bundle, names, node) in ids.iter().map(node).chain(operator) {
         let read = |name: String| {
             Ok((
@@ -56,7 +62,7 @@ pub(super) fn write_all(dir: &Path, ids: &[u64]) -> anyhow::Result<()> {
                 .map(read)
                 .collect::<std::io::Result<Vec<_>>>()?;
             if let Some(id) = node {
-                let more = service_files(&dir.join("pki"), (id, &files[0].1), &Default::default())?;
+                let more = service_files(&dir.join("pki"), (id, &files[0].1), None)?;
                 files.extend(more);
             }
             anyhow::Ok(write(&dir.join(&bundle), &files)?)

@@ -29,8 +29,7 @@ pub(super) struct CopiesOptions {
 }
 
 pub(super) fn run(options: &CopiesOptions) -> anyhow::Result<()> {
-    let keys =
-        at_rest_keys::named_keyring("--key-file", options.key_file.as_deref().unwrap_or(Path::new("")))?;
+    let keys = at_rest_keys::of_directory(&options.dir, options.key_file.as_deref())?;
     let survivor = Survivor::open(&options.dir, &keys)?;
     let home = options.of.as_deref().map(|name| survivor.cluster_number(name)).transpose().context("--of")?;
     let mut whole = 0;

@@ -36,7 +36,7 @@ pub(super) struct ExportOptions {
     /// Instead of the node's own mail, take its copies of this cluster's. Files go to FOLDER/copies-of-NAME
     #[arg(long, value_name = "NAME")]
     copies_of: Option<String>,
-    /// The file with the directory's at-rest keys
+    /// The file with the directory's at-rest keys [default: the one that the node last used]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// The record of what was taken [default: ~/.local/state/holdfast/sent-CLUSTER]
@@ -81,8 +81,7 @@ struct Counts {
 
 pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
     let settings = options.send_to.as_deref().map(|relay| options.relay_settings(relay)).transpose()?;
-    let keys =
-        at_rest_keys::named_keyring("--key-file", options.key_file.as_deref().unwrap_or(Path::new("")))?;
+    let keys = at_rest_keys::of_directory(&options.dir, options.key_file.as_deref())?;
     let survivor = Survivor::open(&options.dir, &keys)?;
     let home = options
         .copies_of

@@ -78,6 +78,9 @@ pub(super) struct CorpusOptions {
     /// The score from which mail counts as quarantined
     #[arg(long, value_name = "SCORE", default_value = "7", value_parser = threshold)]
     quarantine_at: f64,
+    /// The at-rest keys of the nodes that have sealed some of the files
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
     /// Take at most so many messages of each kind, always the same ones
     #[arg(long, value_name = "N")]
     limit: Option<std::num::NonZeroUsize>,
@@ -92,7 +95,11 @@ fn threshold(text: &str) -> Result<f64, &'static str> {
 
 impl CorpusOptions {
     fn read(&self) -> anyhow::Result<Corpus> {
-        Corpus::read(&self.ham, &self.spam, self.limit.map_or(usize::MAX, usize::from), &mut |it| {
+        let keys = holdfast_node::at_rest_keys::named_keyring(
+            "--key-file",
+            &self.key_file.clone().unwrap_or_default(),
+        )?;
+        Corpus::read(&self.ham, &self.spam, &keys, self.limit.map_or(usize::MAX, usize::from), &mut |it| {
             eprintln!("{it}")
         })
     }

@@ -47,6 +47,9 @@ pub(super) struct Lessons {
     /// Begin with no weights, instead of those of the shipped model
     #[arg(long)]
     no_seed: bool,
+    /// The at-rest keys of the nodes that have sealed some of the files
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
     /// Take at most so many messages of each kind, always the same ones
     #[arg(long, value_name = "N")]
     limit: Option<std::num::NonZeroUsize>,
@@ -87,7 +90,11 @@ impl Lessons {
     fn read(&self) -> anyhow::Result<(Vec<Lesson>, Vec<i64>)> {
         eprintln!("Looking for messages...");
         let limit = self.limit.map_or(usize::MAX, usize::from);
-        let mut corpus = Corpus::read(&self.ham, &self.spam, limit, &mut |it| eprintln!("{it}"))?;
+        let keys = holdfast_node::at_rest_keys::named_keyring(
+            "--key-file",
+            &self.key_file.clone().unwrap_or_default(),
+        )?;
+        let mut corpus = Corpus::read(&self.ham, &self.spam, &keys, limit, &mut |it| eprintln!("{it}"))?;
         corpus.samples.sort_by_key(|it| it.unix_s);
         let [ham, spam] = [false, true].map(|it| corpus.count(it));
         eprintln!(

@@ -54,6 +54,7 @@ mod learn;
 mod log_filter;
 mod logs;
 mod logs_export;
+mod logs_rewrap;
 mod logs_stores;
 mod mailboxes;
 mod members;

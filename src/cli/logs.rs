@@ -53,6 +53,8 @@ pub(super) enum LogsCommand {
     Retention(RetentionOptions),
     /// Write all of a customer's archived logs into one tar file, with a key for that customer
     Export(logs_export::Options),
+    /// Encrypt all archives' keys to the present superuser_keys, and make the keys of new days post-quantum
+    Rewrap(super::logs_rewrap::Options),
     /// Remove a customer that left 30 days ago, with its logs and keys in all log archives
     Destroy {
         /// The customer's id
@@ -110,6 +112,7 @@ pub(super) fn run(command: LogsCommand) -> anyhow::Result<()> {
         LogsCommand::Changes { since, access } => changes(since, &access),
         LogsCommand::Retention(options) => retention(options),
         LogsCommand::Export(options) => logs_export::run(&options),
+        LogsCommand::Rewrap(options) => super::logs_rewrap::run(&options),
         LogsCommand::Destroy { customer, without_export, access } => {
             destroy(&customer, without_export, &access)
         }

@@ -15,14 +15,14 @@ use holdfast_control::customers::logs::stores::RetentionStep;
 use holdfast_control::operations::log_stores::protocol::{ArchiveFile, Inventory, Order, Task};
 use holdfast_core::text::{counted, hex};
 use holdfast_tenancy::CustomerId;
-use holdfast_tools::logstore::programs::{self, command, wrap};
+use holdfast_tools::logstore::archive_keys::{unwrap, wrap};
 
 use super::fleet_directory::FleetAccess;
 use super::logs_stores::Gateway;
 
 const README: &str =
     "Your mail logs: an archive or more for each day and store, with one JSON object on each line.
-YOUR.key is the private half of the key that you gave us.
+YOUR.key is the private half of the key that you gave us. You need age 1.3 or later.
 
     sha256sum --check SHA256SUMS
     age -d -i YOUR.key keys.age > archive.key
@@ -90,7 +90,7 @@ pub(super) fn run(options: &Options) -> anyhow::Result<()> {
     let id = gateway.step(&options.customer, RetentionStep::Show)?.typed.customer;
     let out = options.out.clone().unwrap_or(format!("logs-{id}.tar").into());
     ensure!(!out.exists(), "{} exists; move it away, or name another file with --out", out.display());
-    gateway.step(id.as_str(), RetentionStep::Export(options.to.trim().into()))?;
+    gateway.step(id.as_str(), RetentionStep::Export(shortened(options.to.trim())))?;
     let mut export = Export { options, gateway, id, archives: 0, left_out: Vec::new() };
     let scratch = ["partial", "piece"].map(|it| out.with_added_extension(it));
     let written =
@@ -118,6 +118,11 @@ pub(super) fn run(options: &Options) -> anyhow::Result<()> {
     }
 }
 
+/// Returns enough of a public key to recognize it in the activity. A post-quantum one has 2,000 characters.
+fn shortened(public: &str) -> String {
+    if public.len() > 100 { format!("{public:.62}...") } else { public.into() }
+}
+
 impl Export<'_> {
     /// Passes over a store's failure only under `--partial`.
     fn excuse<T>(&mut self, store: &str, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
@@ -143,10 +148,10 @@ impl Export<'_> {
             else {
                 continue;
             };
-            let opened = programs::run(command("age", &["-d", "-i"]).arg(&self.options.key), key.as_bytes());
+            let opened = unwrap(&key, &fs::read(&self.options.key)?);
             keys.extend(opened.with_context(|| {
                 format!(
-                    "--key is none of the superuser_keys that {store} had at this customer's first archive"
+                    "--key is none of the superuser_keys for which {store} has wrapped this customer's key"
                 )
             })?);
             files.extend(archives.into_iter().map(|it| (store.clone(), it)));
@@ -170,7 +175,7 @@ impl Export<'_> {
         let readme = README.to_string()
             + &String::from_iter(self.left_out.iter().map(|it| format!("\nLEFT OUT: {it}\n")));
         for (name, bytes) in [
-            ("keys.age", wrap(&keys, std::slice::from_ref(&self.options.to))?),
+            ("keys.age", wrap(&keys, std::slice::from_ref(&self.options.to))?.into_bytes()),
             ("README.txt", readme.into()),
         ] {
             add(name, bytes.len() as u64, &mut &bytes[..])?;

@@ -115,7 +115,7 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     let config = Config::parse(&name, &text, Path::new(""))?;
     let panel_host = PanelUrl::parse(&config.panel.url).ok().map(|url| url.host);
     let (certificate, key) = Authority::open(&pki)?.issue_node(*id, &host, panel_host.as_deref())?;
-    let service_files = holdfast_tools::pki::bundle::service_files(&pki, (*id, &text), &Default::default())?;
+    let service_files = holdfast_tools::pki::bundle::service_files(&pki, (*id, &text), None)?;
     let mut files = vec![
         (name, text, 0o644),
         ("pki/ca.crt".into(), std::fs::read_to_string(pki.join("ca.crt"))?, 0o644),
@@ -128,7 +128,7 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     bundle::write(&archive, &files)
         .with_context(|| format!("writing {} (see --output)", archive.display()))?;
     write_new(&pki.join(format!("node-{id}.crt")), &certificate, 0o644)?;
-    // As after `init --domain`, the operator has a copy of each at-rest key.
+    // As after `init`, the operator has a copy of each at-rest key.
     let at_rest_key = holdfast_tools::pki::bundle::at_rest_key_file(*id);
     for (name, key, mode) in files.iter().filter(|it| it.0 == at_rest_key) {
         let copy = pki.join(name.trim_start_matches("pki/"));

@@ -36,10 +36,10 @@ pub(super) enum PkiCommand {
         #[command(flatten)]
         location: Location,
     },
-    /// Replace the authority and all its certificates while mail flows. Run it again to continue
-    /// after an interruption
+    /// Replace the authority and all its certificates while mail flows. Applications that trust ca.crt
+    /// are cut off until they have the new one; see --pause. Run it again to continue after an interruption
     RotateCa {
-        /// Stop while old and new certificates both work, to hand out the operators' new files
+        /// Stop while old and new certificates both work, to hand out the operators' new files and ca.crt
         #[arg(long)]
         pause: bool,
         /// Begin without the old ca.key; you then copy ca.crt to each node once

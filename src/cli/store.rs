@@ -17,7 +17,7 @@ pub(super) enum StoreCommand {
     Check {
         /// The data directory
         dir: PathBuf,
-        /// The file with its at-rest keys
+        /// The file with its at-rest keys [default: the one that the node last used]
         #[arg(long)]
         key_file: Option<PathBuf>,
         /// Print JSON
@@ -28,7 +28,7 @@ pub(super) enum StoreCommand {
     Dump {
         /// The data directory
         dir: PathBuf,
-        /// The file with its at-rest keys
+        /// The file with its at-rest keys [default: the one that the node last used]
         #[arg(long)]
         key_file: Option<PathBuf>,
         /// Print JSON, one object a line
@@ -46,13 +46,13 @@ pub(super) fn run(command: StoreCommand) -> anyhow::Result<()> {
     match command {
         StoreCommand::Export(options) => export::run(&options),
         StoreCommand::Copies(options) => copies::run(&options),
-        StoreCommand::Check { dir, key_file, json } => check(&dir, &key_file.unwrap_or_default(), json),
-        StoreCommand::Dump { dir, key_file, json } => dump(&dir, &key_file.unwrap_or_default(), json),
+        StoreCommand::Check { dir, key_file, json } => check(&dir, key_file.as_deref(), json),
+        StoreCommand::Dump { dir, key_file, json } => dump(&dir, key_file.as_deref(), json),
     }
 }
 
-fn dump(dir: &Path, key_file: &Path, json: bool) -> anyhow::Result<()> {
-    let keys = at_rest_keys::keyring(key_file)?;
+fn dump(dir: &Path, key_file: Option<&Path>, json: bool) -> anyhow::Result<()> {
+    let keys = at_rest_keys::of_directory(dir, key_file)?;
     let disk = holdfast_storage::disk::os::OsDisk::open_to_read(dir)?;
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     let mut written = Ok(());
@@ -68,8 +68,8 @@ fn dump(dir: &Path, key_file: &Path, json: bool) -> anyhow::Result<()> {
     }
 }
 
-fn check(dir: &Path, key_file: &Path, json: bool) -> anyhow::Result<()> {
-    let keys = at_rest_keys::keyring(key_file)?;
+fn check(dir: &Path, key_file: Option<&Path>, json: bool) -> anyhow::Result<()> {
+    let keys = at_rest_keys::of_directory(dir, key_file)?;
     let disk = holdfast_storage::disk::os::OsDisk::open_to_read(dir)?;
     let mut report = holdfast_storage::log::survey(&disk, &keys);
     if let Err(OpenError::Lost(damage)) = &mut report {

@@ -15,6 +15,7 @@
 //! | `reading`, `excerpt` | a stranger's message as plain text; the parts of a large one that are read |
 //! | `html`, `charset` | the words of HTML; from bytes to text |
 //! | `traps`, `named_domains` | keeps the features of spam traps' mail for training; finds customers' addresses in it |
+//! | `sealed` | encrypts the files of the corpus |
 //! | `upkeep` | the leader carries out decisions, and erases what is too old |
 
 pub mod attachments;
@@ -33,6 +34,7 @@ pub mod reading;
 pub mod rspamd;
 pub mod rules;
 pub mod scanners;
+pub mod sealed;
 mod slots;
 pub mod source;
 pub mod traps;

@@ -41,6 +41,7 @@ use holdfast_core::queue::Queue;
 use holdfast_core::queue::quarantine::options::{IfAway, Profile};
 use holdfast_core::queue::quarantine::protection::BannedExtensions;
 use holdfast_core::text::short_duration;
+use holdfast_storage::encryption::Keyring;
 use serde::{Deserialize, Serialize};
 use tokio::time::{timeout, timeout_at};
 
@@ -160,6 +161,8 @@ pub struct Scanners {
     own_checks: OwnChecks,
     /// The writer of the traps' mail.
     pub traps: Traps,
+    /// The at-rest keys, which seal the corpus.
+    pub keys: Reloadable<Keyring>,
 }
 
 impl Scanners {

@@ -1,6 +1,6 @@
 //! Keeps the features of traps' mail in `[filter] corpus`, as `spam/traps/NETWORK/HASH.features`.
 //!
-//! The corpus is not encrypted, and nobody can tell whom a stranger's message mentions. So the
+//! Nobody can tell whom a stranger's message mentions. So the
 //! message itself is only in the quarantine.
 //!
 //! Strangers choose this mail, so each client's network has a small share, and a message with the
@@ -18,9 +18,12 @@ use std::sync::Arc;
 use holdfast_core::text::hex;
 use tokio::sync::Semaphore;
 
+use holdfast_storage::encryption::Keyring;
+
 use super::model::choice::id_of;
 use super::model::features::Features;
 use super::rules::examples::{FEATURES_EXTENSION, KEPT_S, TRAPS_FOLDER, newest_first};
+use super::sealed;
 use super::source::Source;
 
 /// The start of a message that is read. The model needs less.
@@ -56,7 +59,7 @@ fn folder_in(corpus: &Path) -> PathBuf {
     corpus.join("spam").join(TRAPS_FOLDER)
 }
 
-fn write(corpus: &Path, network: &str, source: &Source) -> io::Result<()> {
+fn write(corpus: &Path, keys: &Keyring, network: &str, source: &Source) -> io::Result<()> {
     let mut message = Vec::new();
     for part in source.parts() {
         message.extend_from_slice(&part.map_err(io::Error::other)?);
@@ -80,7 +83,9 @@ fn write(corpus: &Path, network: &str, source: &Source) -> io::Result<()> {
     let name = hex(&id_of(features.as_bytes())[..16]);
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
-    options.open(folder.join(name).with_extension(FEATURES_EXTENSION))?.write_all(features.as_bytes())?;
+    options
+        .open(folder.join(name).with_extension(FEATURES_EXTENSION))?
+        .write_all(&sealed::seal(keys, features.as_bytes()))?;
     newest_first(&folder).into_iter().skip(PER_NETWORK_MAX).try_for_each(|(oldest, _)| remove(&oldest))
 }
 
@@ -101,14 +106,14 @@ pub fn prune(corpus: &Path, now_unix_s: u64) -> io::Result<()> {
 
 impl Traps {
     /// Keeps the features of a message from `client` in the background.
-    pub fn keep(&self, corpus: &Path, client: IpAddr, source: &Source) {
+    pub fn keep(&self, corpus: &Path, keys: Arc<Keyring>, client: IpAddr, source: &Source) {
         let Ok(permit) = self.0.clone().try_acquire_owned() else { return };
         let network = network_of(client).to_string();
         let corpus = corpus.to_owned();
         let source = source.clone();
         tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            if let Err(why) = write(&corpus, &network, &source) {
+            if let Err(why) = write(&corpus, &keys, &network, &source) {
                 tracing::warn!("a trap's message is not in [filter] corpus: {why}");
             }
         });
@@ -120,7 +125,7 @@ fn one_network_keeps_only_its_share_and_no_repeats() {
     let corpus = tempfile::tempdir().unwrap();
     let add = |network: &str, id: u8, word: u8| {
         let message = format!("Message-ID: <{id}@a>\r\n\r\nbuy {}", char::from(b'a' + word));
-        write(corpus.path(), network, &Source::Whole(message.into())).unwrap();
+        write(corpus.path(), &Keyring::default(), network, &Source::Whole(message.into())).unwrap();
         newest_first(&folder_in(corpus.path()).join(network)).len()
     };
     assert_eq!([add("a", 1, 0), add("a", 2, 0)], [1, 1]);
@@ -142,14 +147,15 @@ fn neighboring_networks_are_one_source() {
 fn a_traps_mail_is_taught_but_cannot_be_read_in_the_corpus() {
     let corpus = tempfile::tempdir().unwrap();
     let message = |text: &str| format!("From: a@b.org\r\nCc: pat_at_clinic@mask.org\r\n\r\n{text}");
-    write(corpus.path(), "a", &Source::Whole(message("ferritin").into())).unwrap();
+    write(corpus.path(), &Keyring::default(), "a", &Source::Whole(message("ferritin").into())).unwrap();
     let folder = folder_in(corpus.path()).join("a");
     let stored = fs::read_to_string(&newest_first(&folder)[0].0).unwrap();
     assert_eq!(stored, String::from(Features::of(message("ferritin").as_bytes())));
     // An earlier version kept whole messages, and a write can be interrupted.
     fs::write(folder.join("old.eml"), message("earlier")).unwrap();
     fs::write(folder.join("empty.features"), "").unwrap();
-    let read = super::rules::examples::read(corpus.path(), holdfast_base::clock::unix_s());
+    let read =
+        super::rules::examples::read(corpus.path(), &Keyring::default(), holdfast_base::clock::unix_s());
     let taught = std::collections::BTreeSet::from_iter(read.into_iter().map(|it| it.features));
     assert_eq!(taught, ["ferritin", "earlier"].map(|it| Features::of(message(it).as_bytes())).into());
 }

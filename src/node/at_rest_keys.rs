@@ -5,11 +5,16 @@
 //! old index may survive on the drive. There is no way back: to turn encryption off, or to run a
 //! version without it, the node must be replaced.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use holdfast_base::config::Config;
 use holdfast_base::config::secret_file;
+use holdfast_base::tls::pem_file;
 use holdfast_storage::Keyring;
+
+/// The file of a data directory that has the path of its keys.
+const PLACE_FILE: &str = "key-path";
 
 /// Reads the keys; without a file there are none.
 ///
@@ -17,6 +22,29 @@ use holdfast_storage::Keyring;
 /// If it cannot be read, anybody may read it, or it is no keyring.
 pub fn keyring(file: &Path) -> anyhow::Result<Keyring> {
     named_keyring("[storage] key_file", file)
+}
+
+/// Notes in the data directory where its key is, so that nobody has to look for it in an emergency.
+///
+/// # Errors
+/// If the note cannot be written.
+pub(crate) fn note_place(config: &Config) -> anyhow::Result<()> {
+    let Ok(place) = std::path::absolute(&config.storage.key_file) else { return Ok(()) };
+    let (note, text) = (config.node.data_dir.join(PLACE_FILE), place.display().to_string());
+    if pem_file::read_optional(&note)?.is_some_and(|it| it == text) {
+        Ok(())
+    } else {
+        pem_file::replace(&note, &text, 0o600)
+    }
+}
+
+/// Reads the keys of a stopped node's directory: those `named` by `--key-file`, or else those that it last used.
+///
+/// # Errors
+/// As [`keyring`].
+pub fn of_directory(dir: &Path, named: Option<&Path>) -> anyhow::Result<Keyring> {
+    let noted = pem_file::read(&dir.join(PLACE_FILE)).ok().map(PathBuf::from).filter(|it| it.exists());
+    named_keyring("--key-file", named.or(noted.as_deref()).unwrap_or(Path::new("")))
 }
 
 /// As [`keyring`]; errors name `setting` as the origin of `file`.

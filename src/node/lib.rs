@@ -21,7 +21,7 @@
 //! | `status`, `cluster_readiness` | what this node tells its peers, and learns from them |
 //! | `version` | the version and commit of this build |
 //! | `feature_level` | raising the feature level of a new or upgraded cluster |
-//! | `removal` | the exit of a node that is no longer a member |
+//! | `removal` | the exit of a node that is no longer a member, and the erasure of its mail |
 //! | `stopped_log`, `fork` | the mail in a log that is not open; saving that of a history which gave way |
 //! | `drill` | faults on request, and their dead man's switch |
 //! | `erasure_log` | the mail log's `erased` lines |
@@ -65,7 +65,7 @@ use holdfast_base::background::{Background, EndProcess, RunsOn};
 use holdfast_base::config::Config;
 use holdfast_base::config::common::joining_name;
 use holdfast_base::reloadable::Reloadable;
-use holdfast_cluster::{Cluster, PeerTls, StartError};
+use holdfast_cluster::{Cluster, PeerTls, Removal, StartError};
 use holdfast_control::admin::server as admin_server;
 use holdfast_control::operations::node_file_facts::{NodeFileFacts, StartCheckFn};
 use holdfast_control::operations::pki::PkiHandle;
@@ -154,6 +154,10 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     // Raised first, because the log keeps each segment open.
     raise_file_limit(&config);
     let storage = open_storage(&config, counters.clone())?;
+    removal::erase_if_relieved(&config, &storage.disk)?;
+    if let Err(error) = at_rest_keys::note_place(&config) {
+        tracing::warn!("an export of this node will need --key-file: {error:#}");
+    }
     let data_dir = &config.node.data_dir;
     let reserve_bytes = config.storage.reserve_bytes.0;
     let journal =
@@ -341,6 +345,8 @@ impl JoinedNode<'_> {
             panel,
         };
         let mut restart = None;
+        // Read now, because the kernel changes the path of a program that an upgrade replaces.
+        let program = std::env::current_exe().unwrap_or_default();
         let removed = tokio::select! {
             ordered = faults => {
                 // A panic could leave a fault in place.
@@ -351,9 +357,13 @@ impl JoinedNode<'_> {
             () = reload::until_stop(signals, pki_jobs, reload) => None,
             why = cluster.removed() => Some(why),
         };
+        let is_relieved = matches!(removed, Some(Removal::Removed { by }) if cluster.is_relieved(by).await);
         shut_down(&mail, &cluster, journal, restart.is_some()).await;
         if let Some(restart) = restart {
             return restart.run();
+        }
+        if is_relieved {
+            return removal::restart_to_erase(&config, &program);
         }
         removed.map_or(Ok(()), |why| Err(RemovedNode::new(&config, why).into()))
     }

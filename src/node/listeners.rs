@@ -56,7 +56,7 @@ pub(super) struct ListenerFactory {
 struct Shared {
     block_lists: Option<Arc<Dnsbl>>,
     reverse_dns: Option<Arc<ReverseDns>>,
-    sender_checker: Option<Arc<SenderChecker>>,
+    sender_checker: Arc<SenderChecker>,
     smarthost: Option<Arc<Smarthost>>,
     signing: Arc<Signing>,
 }
@@ -101,7 +101,7 @@ impl ListenerFactory {
         let block_lists = Dnsbl::new(&smtp.block_lists, &config.dns).context("[dns]")?.map(Arc::new);
         let reverse_dns = smtp.reverse_dns.then(|| ReverseDns::new(&config.dns).map(Arc::new));
         let reverse_dns = reverse_dns.transpose().context("[dns]")?;
-        let sender_checker = SenderChecker::new(config, self.checks.clone()).context("[dns]")?.map(Arc::new);
+        let sender_checker = Arc::new(SenderChecker::new(config, self.checks.clone()).context("[dns]")?);
         let signing = Arc::new(signing(config)?);
         let smarthost = smtp.is_smarthost().then(|| {
             Smarthost::new(

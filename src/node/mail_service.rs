@@ -105,6 +105,7 @@ impl MailService {
         shared_settings.start(new_id.clone());
         handles.model.set_seed(holdfast_filter::rules::seed::MODEL);
         handles.scanners.configure(&config.filter);
+        handles.scanners.keys.set(super::at_rest_keys::keyring(&config.storage.key_file)?);
         handles.scanners.watch(&queue, background);
         let settings = shared_settings.clone();
         Upkeep { cluster: cluster.clone(), queue: queue.clone(), settings, log: log.clone() }

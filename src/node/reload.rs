@@ -43,7 +43,7 @@ use super::signals::{SignalAction, Signals};
 use super::{open_relay, preflight, supervisor, tls};
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 60] = [
+const RELOADABLE: [&str; 61] = [
     "acme.ca",
     "acme.contact",
     "acme.directory",
@@ -86,6 +86,7 @@ const RELOADABLE: [&str; 60] = [
     "smtp.bare_line_ends",
     "smtp.block_lists",
     "smtp.certificate",
+    "smtp.check_senders",
     "smtp.commands_per_minute",
     "smtp.connections_per_minute",
     "smtp.exempt_networks",
@@ -383,8 +384,7 @@ impl Reload {
                     let old = listener.get();
                     let block_lists = old.block_lists.clone();
                     let reverse_dns = context.reverse_dns.and(old.reverse_dns.clone());
-                    let sender_checker =
-                        context.sender_checker.map(|new| old.sender_checker.clone().unwrap_or(new));
+                    let sender_checker = old.sender_checker.clone();
                     listener.set(ListenerContext { block_lists, reverse_dns, sender_checker, ..context });
                 }
                 Some(context) => listener.set(context),
@@ -549,7 +549,7 @@ mod tests {
             &reference
                 .replace("erase_within = \"10s\"", "erase_within = \"5s\"")
                 .replace("lifetime = \"15d\"", "lifetime = \"3d\"")
-                .replace("routing_needs_consent = false", "routing_needs_consent = true")
+                .replace("routing_needs_consent = true", "routing_needs_consent = false")
                 .replace("max_sessions = 2000", "max_sessions = 20")
                 .replace("retry_min = \"1m\"", "retry_min = \"2m\""),
         );

@@ -138,6 +138,7 @@ pub(super) fn publish_status(
         let forks = forks.problems(cluster, &intake.queue());
         let status = NodeStatus {
             filter: facts.config.as_ref().and_then(|config| filter(&intake, counters, config)),
+            machine: holdfast_base::machine::id().into(),
             link,
             egress,
             why_not,

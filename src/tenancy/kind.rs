@@ -125,6 +125,8 @@ kinds! {
     Suspension "suspension" saved,
     TestMail "test-mail" unsaved,
     TestMailWay "test-mail-way" unsaved,
+    TlsHeld "tls-held" saved,
+    TlsHost "tls-host" unsaved,
     Undelivered "undelivered" unsaved,
     UpgradeHold "upgrade-hold" unsaved,
     Webhook "webhook" unsaved,

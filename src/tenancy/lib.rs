@@ -39,7 +39,7 @@
 //! | `last_results`, `domain_status` | what last happened to a domain's mail; the one status that follows |
 //! | `flow`, `elsewhere` | the last day's mail, and what waits; what waits in a fleet's other clusters |
 //! | `egress`, `allow_rules` | our addresses; lines that admit them at a customer's server |
-//! | `tls_partner` | the partner that a message comes from, or goes to |
+//! | `tls_partner`, `tls_memory` | the partner that a message comes from, or goes to; the TLS that hosts and held routes had |
 //! | `dkim_keys` | the keys that sign for a domain |
 //! | `sending` | customers' outgoing mail: credentials, limits, suspensions |
 //! | `filter` | users' rights, sender lists, and people's decisions about quarantined mail |
@@ -133,6 +133,7 @@ pub mod suspension;
 pub mod test_mail;
 pub mod throttle;
 mod timestamp;
+pub mod tls_memory;
 pub mod tls_partner;
 pub mod totp;
 mod transaction;

@@ -94,7 +94,7 @@ fn row(kind: Kind) -> [Fate; 9] {
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Stays, Stays, Ends],
         // These are the service's own. A customer's logs outlive it.
         Archiving | Awaited | Backup | Conflict | CountsSerial | Drill | Egress | FilterRemoval | Guard
-        | LogStore | Model | Outbox | Postmaster | Retention | Secret | Statements | UpgradeHold => [Stays; 9],
+        | LogStore | Model | Outbox | Postmaster | Retention | Secret | Statements | TlsHeld | TlsHost | UpgradeHold => [Stays; 9],
     }
 }
 

@@ -58,7 +58,7 @@ impl Rule {
             ApiKey | KeyRealm | Credential | CredentialIndex | Invitation | Person | Address | SsoLogin => {
                 Rule::Access
             }
-            Beginning | FormerDomain | Retention | Suspended | Suspension | Pause | Owner | Sso
+            Beginning | FormerDomain | Retention | Suspended | Suspension | Pause | Owner | Sso | TlsHeld
             | UpgradeHold => Rule::Hold,
             Addresses | Contacts | Customer | Directory | Dkim | Domain | Feed | Filter | FilterRemoval
             | LogStore | Mailbox | Model | Protected | Reseller | ResellerLogo | Secret | Sender
@@ -69,7 +69,7 @@ impl Rule {
             | InvitationBounce | KeyUse | ListChange | LoginLink | Notification | Outage | Outbox
             | PasswordLink | PlansTold | RejectionsTold | RelayAllowance | RelayCheck | Request
             | SendingCheck | SendingRemoval | SentForms | Session | SsoAttempt | TestMail | TestMailWay
-            | Undelivered | Webhook | WebhookResult | Heard | Postmaster => Rule::Bookkeeping,
+            | Undelivered | Webhook | WebhookResult | Heard | Postmaster | TlsHost => Rule::Bookkeeping,
         }
     }
 }

@@ -150,6 +150,8 @@ pub(crate) enum PeerRequest {
     EarlyPreVote(VoteRequest),
     /// A vote that may break the promise to the leader. The candidate waits out that leader's lease.
     EarlyVote(VoteRequest),
+    /// Do the voters hold all mail with a placement? The leader answers `Done` if so. See [`crate::removal`].
+    IsPlaced,
 }
 
 impl PeerRequest {

@@ -30,12 +30,13 @@ use jepsen_style_tests::tools::program;
 /// Brings a cluster into some state, and archives it in a folder.
 type Writer = fn(&Path);
 
-const PARTS: [(&str, Writer); 20] = [
+const PARTS: [(&str, Writer); 21] = [
     ("relay", relay::write),
     ("applications", applications::write),
     ("partners", relay::partners),
     ("fork", relay::fork),
     ("bounces", relay::bounces),
+    ("private", relay::private),
     ("fleet", fleet::write),
     ("cells", fleet::cells),
     ("watermarks", fleet::watermarks),

@@ -273,3 +273,30 @@ pub fn fork(folder: &Path) {
     save(&nodes, "forks.json", nodes.insist(&["cluster", "forks", "--json"]).stdout);
     archive(&mut nodes, "forks.json", folder);
 }
+
+/// Automatic replies to a TLS partner, which only their From names, and a held route that had `--tls verify`.
+pub fn private(folder: &Path) {
+    let mut nodes = kept::prepare("127.0.0.1:2653");
+    let text = std::fs::read_to_string(nodes.config(1)).expect("init wrote it");
+    let text = text.replace("[smtp]\n", "[smtp]\nrelay_networks = [\"127.0.0.1\"]\n");
+    std::fs::write(nodes.config(1), text).expect("the file is ours");
+    (1..=3).for_each(|id| nodes.start(id));
+    super::wait_newest_level(&nodes);
+    nodes.route("*", "127.0.0.1:2601");
+    nodes.set_route("clinic.example", &["--to", "127.0.0.1:1", "--tls-partners", "lab.example"]);
+    nodes.set_route("held.example", &["--to", "127.0.0.1:1", "--tls", "verify"]);
+    let send = |to: &str| {
+        let mut client = Client::connect(1, &nodes.smtp(1)).expect("node 1 listens");
+        let rcpt = format!("RCPT TO:<{to}>\r\n");
+        for line in ["MAIL FROM:<>\r\n", &rcpt, "DATA\r\n", "From: ann@clinic.example\r\n\r\nAway.\r\n.\r\n"]
+        {
+            assert!(client.insist(line).expect("a reply") < 400);
+        }
+    };
+    send("checkpoint@lab.example");
+    send("bo@held.example");
+    nodes.insist(&["route", "remove", "held.example", "--hold"]);
+    super::wait_checkpoints();
+    send("log@lab.example");
+    archive(&mut nodes, "", folder);
+}

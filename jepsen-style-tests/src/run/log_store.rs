@@ -9,17 +9,31 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::nodes::{Nodes, binary, holdfast};
-use crate::tools::{program, wait_for};
+use crate::tools::{needed, program, wait_for};
+use foreign_programs::is_bare;
 
 /// Runs a script in `dir`, which must succeed, and returns its output.
 #[track_caller]
 pub fn shell(dir: &Path, script: &str) -> String {
-    let output = Command::new("sh").args(["-ec", script]).current_dir(dir).output().expect("sh starts");
+    let age = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target/peers/age/bin");
+    let path = format!("{}:{}", age.display(), std::env::var("PATH").unwrap_or_default());
+    let output = Command::new("sh")
+        .args(["-ec", script])
+        .env("PATH", path)
+        .current_dir(dir)
+        .output()
+        .expect("sh starts");
     assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into()
 }
 
 /// Issues a store's certificate for `nodes`, and returns the section that uses it.
+/// Skips the test unless [`shell`] has an `age` that knows post-quantum keys.
+pub fn age() -> Option<PathBuf> {
+    let found = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target/peers/age/bin");
+    needed("age 1.3", Some(found).filter(|it| it.exists() && !is_bare()))
+}
+
 fn admit(name: &str, section: &str, nodes: &Nodes) -> String {
     let pki = nodes.dir().join("pki").display().to_string();
     assert!(
@@ -41,11 +55,11 @@ pub struct LogStore {
 impl LogStore {
     /// Writes the files of a store for the first of `clusters`. `settings` begins its file.
     pub fn prepare(name: &str, clusters: &[&Nodes], settings: &str) -> Option<LogStore> {
-        program("age").and(program("age-keygen")).and(program("zstd")).and(program("tar"))?;
+        age().and(program("zstd")).and(program("tar"))?;
         let scratch = tempfile::Builder::new().prefix("holdfast-logs-").tempdir().expect("a directory");
         let key = shell(
             scratch.path(),
-            "age-keygen -o superuser.key; age-keygen -o customer.key; age-keygen -y superuser.key",
+            "age-keygen -pq -o superuser.key; age-keygen -pq -o customer.key; age-keygen -y superuser.key",
         );
         let mut text = format!("dir = \"store\"\nsuperuser_keys = [\"{}\"]\n{settings}\n", key.trim());
         for (at, nodes) in clusters.iter().enumerate() {

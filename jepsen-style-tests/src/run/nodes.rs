@@ -17,6 +17,9 @@ use crate::tools::{draw_from_lane, is_installed, program, runs_as_root, signal, 
 /// The line of each node file that keeps the postmaster's notices out of the counts of mail.
 pub const QUIET_POSTMASTER: &str = "postmaster_notice = \"1d\"\n";
 
+/// The line of `[smtp]` that spares the tests' mail the lookups and the field of the sender checks.
+pub const UNCHECKED_SENDERS: &str = "check_senders = false\n";
+
 /// The options of a route under which every 5xx reply bounces at once.
 pub const BOUNCING: [&str; 4] = ["--keep-rejected", "false", "--wait-if-refused", "false"];
 
@@ -110,7 +113,9 @@ impl Nodes {
     /// # Panics
     /// If `init` fails.
     pub fn prepare_by(program: &Path) -> Nodes {
-        Nodes::prepare_some(3, free_base_port(), program.into(), |_, text| text.replace(QUIET_POSTMASTER, ""))
+        Nodes::prepare_some(3, free_base_port(), program.into(), |_, text| {
+            text.replace(QUIET_POSTMASTER, "").replace(UNCHECKED_SENDERS, "")
+        })
     }
 
     /// Files for three nodes from `init --domain` with further `words`. Each file ends with `more`.
@@ -216,6 +221,11 @@ impl Nodes {
         base_port: Option<u16>,
         edit: impl Fn(u64, String) -> String,
     ) -> Nodes {
+        // One key for all clusters, so that each opens the others' backups.
+        let backup_key = dir.path().join("backup.key");
+        if backup_key.exists() {
+            std::fs::write(backup_key, "0123456789abcdef".repeat(4)).expect("the file is ours");
+        }
         for id in 1..=count {
             let file = dir.path().join(format!("node-{id}.toml"));
             let mut text = std::fs::read_to_string(&file).expect("init wrote it");
@@ -224,7 +234,12 @@ impl Nodes {
                  retry_max = \"2s\"\nprobe_min = \"250ms\"\nprobe_max = \"500ms\"\n\n\
                  [storage]\nyoung_horizon = \"500ms\"\nsegment_bytes = \"8MiB\"\nreserve_bytes = \"16MiB\"\n\n[log]\noutput = \"node-{id}.maillog\"\n"
             );
-            let mut text = edit(id, text);
+            let mut text = edit(id, text.replace("[smtp]\n", &format!("[smtp]\n{UNCHECKED_SENDERS}")));
+            // Tests look for mail on the disks. One that wants a key names it.
+            let key = format!("pki/at-rest-node-{id}.key");
+            if !text.contains(&key) {
+                drop(std::fs::remove_file(dir.path().join(key)));
+            }
             // Only name servers that a test started may be asked for the names of its clients.
             let has_remote_clients =
                 base_port.is_none() || text.contains("proxy_from") || text.contains("xclient_from");

@@ -12,7 +12,7 @@ use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{free_port, program, secret, wait_for};
 
 /// A line for a user, as an operator makes it.
-fn user(name: &str, password: &str) -> String {
+pub(crate) fn user(name: &str, password: &str) -> String {
     let mut child = Command::new(binary())
         .args(["password", name])
         .stdin(Stdio::piped())

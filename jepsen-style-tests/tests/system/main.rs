@@ -58,6 +58,7 @@ mod p9_damage;
 mod p9_restored;
 mod panel;
 mod peer_membership;
+mod private;
 mod python_peers;
 mod real_peers;
 mod recipient_replies;

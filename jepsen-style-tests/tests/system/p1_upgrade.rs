@@ -26,7 +26,7 @@
 //! | `kept/tag-1007.tar.gz` | mail in two quarantines; `filter/sharing.rs` opens it |
 //! | `kept/tag-1008.tar.gz` | submitted mail and a domain's key; `authentication/applications.rs` opens it |
 //! | `kept/tag-1017.tar.gz` | mail that awaits its bounce, or has outlasted it; `p1_ways_out.rs` opens it |
-//! | `kept/tag-1017.tar.gz` | mail with awaited and failed bounces; `p1_ways_out.rs` opens it |
+//! | `kept/tag-1018.tar.gz` | mail in the name of a domain with a TLS partner, and a held route's policy; `private.rs` opens it |
 //! | `kept/feature-16.tar.gz` | outgoing mail, keys, credentials, limits; `authentication::sending` opens it |
 
 use std::collections::BTreeSet;

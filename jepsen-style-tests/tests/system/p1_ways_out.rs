@@ -370,16 +370,6 @@ fn neither_a_wrong_host_nor_an_old_file_gets_the_waiting_mail() {
 }
 
 #[test]
-fn a_route_that_asks_for_sender_checks_in_vain_is_named() {
-    let nodes = start("");
-    let words = "--dmarc checks no sender until";
-    assert!(!run(&nodes, "route set clinic.example --to 127.0.0.1:1").contains(words));
-    assert!(!run(&nodes, "status").contains(words));
-    assert!(run(&nodes, "route set clinic.example --dmarc record").contains(words));
-    wait_for("the warning", PATIENCE, || run(&nodes, "status").contains(words));
-}
-
-#[test]
 fn p8_a_flood_has_bounded_room_and_takes_nobodys_bounce() {
     let server = Customer::start();
     let world = Customer::start();

@@ -40,6 +40,11 @@ impl ConfigError {
     }
 }
 
+/// Returns the at-rest key of node `id`, unless its file names another. `init` and `node new` make it.
+pub fn at_rest_key_file(id: u64) -> String {
+    format!("pki/at-rest-node-{id}.key")
+}
+
 impl Config {
     /// Reads and checks a node file.
     ///
@@ -52,7 +57,12 @@ impl Config {
         }
         let text = std::fs::read_to_string(file).map_err(|why| ConfigError(format!("{name}: {why}")))?;
         let base = file.parent().unwrap_or(Path::new("."));
-        Config::parse(&name, &text, base)
+        let mut config = Config::parse(&name, &text, base)?;
+        let usual = base.join(at_rest_key_file(config.node.id));
+        if config.storage.key_file.as_os_str().is_empty() && usual.exists() {
+            config.storage.key_file = usual;
+        }
+        Ok(config)
     }
 
     /// As [`Config::load`], but also refuses contradictions with which a node can still run.
@@ -76,6 +86,12 @@ impl Config {
         })?;
         check(&config).map_err(|setting| ConfigError::invalid(name, text, setting))?;
         config.text = text.into();
+        if !text
+            .parse::<toml::Table>()
+            .is_ok_and(|file| file.get("trace").is_some_and(|it| it.get("keep").is_some()))
+        {
+            config.trace.outlast(config.queue.lifetime.0);
+        }
         for path in config.paths() {
             if path.is_relative() {
                 *path = base.join(&*path);

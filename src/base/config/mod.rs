@@ -44,7 +44,7 @@ pub mod template;
 pub mod trace;
 
 pub use self::authentication::Cloud;
-pub use load::ConfigError;
+pub use load::{ConfigError, at_rest_key_file};
 pub use network::parse_networks;
 pub use node_file::Config;
 pub use quantity::{Size, Span};

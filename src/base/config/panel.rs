@@ -62,7 +62,7 @@ impl Default for PanelSection {
             microsoft_smarthost: String::new(),
             private_networks: Vec::new(),
             extra_ports: Vec::new(),
-            routing_needs_consent: false,
+            routing_needs_consent: true,
             proxy_from: Vec::new(),
             max_connections: 1000,
             max_connections_per_client: 100,

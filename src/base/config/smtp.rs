@@ -32,8 +32,11 @@ pub struct SmtpSection {
     #[serde(default)]
     pub bare_line_ends: BareLineEnds,
     /// True if the names of clients are looked up.
-    #[serde(default = "reverse_dns")]
+    #[serde(default = "yes")]
     pub reverse_dns: bool,
+    /// Records SPF, DKIM and DMARC for routes that say nothing of them.
+    #[serde(default = "yes")]
+    pub check_senders: bool,
     /// Networks whose clients send mail within TLS or not at all.
     #[serde(default)]
     pub tls_networks: Vec<String>,
@@ -221,7 +224,7 @@ impl SmtpSection {
     }
 }
 
-fn reverse_dns() -> bool {
+fn yes() -> bool {
     true
 }
 

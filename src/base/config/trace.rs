@@ -18,11 +18,16 @@ pub struct TraceSection {
 
 impl Default for TraceSection {
     fn default() -> Self {
-        TraceSection { keep: Span(Duration::from_hours(7 * 24)), max_bytes: Size(1 << 30) }
+        TraceSection { keep: Span(Duration::from_hours(21 * 24)), max_bytes: Size(1 << 30) }
     }
 }
 
 impl TraceSection {
+    /// Makes a `keep` that the file does not set outlast mail of this `lifetime`, and its bounce.
+    pub(super) fn outlast(&mut self, lifetime: Duration) {
+        self.keep.0 = self.keep.0.max(lifetime + Duration::from_hours(6 * 24));
+    }
+
     /// Returns the key of an invalid setting, and the remedy.
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
         if self.max_bytes.0 < 1 << 20 {

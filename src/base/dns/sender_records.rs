@@ -3,6 +3,7 @@
 //! Strangers choose these names, so their answers have a cache apart from delivery's.
 
 use std::net::IpAddr;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -15,14 +16,31 @@ use tokio::time::{Instant, timeout_at};
 use super::answer::{LookupFailure, address, denied, follow_all, text};
 use super::resolvers::{CachingResolver, NameServers, PlainResolver};
 use crate::config::DnsSection;
+use crate::sync::lock;
 
 /// Time for the lookups of SPF and DKIM (RFC 7208 §4.6.4), and again for those of DMARC.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// Time for name servers that have never answered, and the pause before they get it again.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
+const SILENT_PAUSE: Duration = Duration::from_secs(30);
 /// Most cached answers. A message needs about six.
 const ANSWERS_MAX: u64 = 8192;
 
 /// The resolver for senders' records.
-pub struct SenderRecords(Option<CachingResolver<PlainResolver>>);
+pub struct SenderRecords {
+    resolver: Option<CachingResolver<PlainResolver>>,
+    contact: Mutex<Contact>,
+}
+
+/// What is known of the name servers.
+#[derive(Clone, Copy)]
+enum Contact {
+    Untried,
+    /// They have never answered. They were last given up at this time.
+    Silent(Instant),
+    /// This lasts, so that a stranger's silent zone turns no check off.
+    Answered,
+}
 
 impl SenderRecords {
     /// Uses the name servers of `settings`, or else those of the machine.
@@ -30,18 +48,41 @@ impl SenderRecords {
     /// # Errors
     /// If the resolver cannot be built.
     pub fn new(settings: &DnsSection) -> anyhow::Result<SenderRecords> {
-        Ok(SenderRecords(NameServers::new(settings).plain(ANSWERS_MAX)?))
+        Ok(SenderRecords {
+            resolver: NameServers::new(settings).plain(ANSWERS_MAX)?,
+            contact: Mutex::new(Contact::Untried),
+        })
     }
 
     /// Begins lookups that share one time limit.
     pub fn begin(&self) -> Lookups<'_> {
-        Lookups { resolver: self.0.as_ref(), deadline: Instant::now() + TIMEOUT }
+        Lookups { records: self, deadline: Instant::now() + TIMEOUT }
+    }
+
+    /// The same for results that decide nothing. Mail does not wait for name servers that have never answered.
+    pub fn begin_unless_silent(&self) -> Lookups<'_> {
+        let time = match *lock(&self.contact) {
+            Contact::Answered => TIMEOUT,
+            Contact::Silent(since) if since.elapsed() < SILENT_PAUSE => Duration::ZERO,
+            Contact::Untried | Contact::Silent(_) => FIRST_TIMEOUT,
+        };
+        Lookups { records: self, deadline: Instant::now() + time }
+    }
+
+    fn note(&self, has_answered: bool) {
+        let mut contact = lock(&self.contact);
+        *contact = match *contact {
+            _ if has_answered => Contact::Answered,
+            Contact::Silent(since) if since.elapsed() < SILENT_PAUSE => return,
+            Contact::Untried | Contact::Silent(_) => Contact::Silent(Instant::now()),
+            Contact::Answered => return,
+        };
     }
 }
 
 /// Lookups that share one time limit.
 pub struct Lookups<'a> {
-    resolver: Option<&'a CachingResolver<PlainResolver>>,
+    records: &'a SenderRecords,
     deadline: Instant,
 }
 
@@ -52,8 +93,11 @@ impl Lookups<'_> {
         let Ok(name) = Name::from_labels(name.trim_end_matches('.').split('.').map(str::as_bytes)) else {
             return Ok(None);
         };
-        let lookup = self.resolver.ok_or(LookupFailed)?.ask(Query::query(name.clone(), kind));
-        match timeout_at(self.deadline, lookup).await.map_err(|_| LookupFailed)? {
+        let lookup =
+            self.records.resolver.as_ref().ok_or(LookupFailed)?.ask(Query::query(name.clone(), kind));
+        let answer = timeout_at(self.deadline, lookup).await;
+        self.records.note(matches!(answer, Ok(Ok(_) | Err(NetError::Dns(_)))));
+        match answer.map_err(|_| LookupFailed)? {
             Ok(found) => Ok(Some(
                 follow_all(found.answers(), &text(&name), kind).map(|it| it.records).unwrap_or_default(),
             )),

@@ -31,7 +31,7 @@ const US_PERSON: &str = "us-person.holdfast.internal";
 /// The rights of an operator. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Gets only the metrics that name no domain.
+    /// Gets only the metrics, without the names of domains.
     Monitor,
     /// A log store. Only `admin` includes its rights.
     Logs,

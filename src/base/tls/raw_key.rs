@@ -89,6 +89,15 @@ pub fn key_of(cert: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'stat
 
 /// Whether a certificate's key is too short to be checked.
 pub fn has_short_rsa_key(cert: &CertificateDer<'_>) -> bool {
-    let Ok((_, parsed)) = X509Certificate::from_der(cert) else { return false };
-    matches!(parsed.public_key().parsed(), Ok(PublicKey::RSA(rsa)) if rsa.key_size() < RSA_BITS_MIN)
+    rsa_bits(cert).is_some_and(|bits| bits < RSA_BITS_MIN)
+}
+
+/// True if a certificate's key is shorter than today's advice for our own (NIST SP 800-57).
+pub fn has_old_rsa_key(cert: &CertificateDer<'_>) -> bool {
+    rsa_bits(cert).is_some_and(|bits| bits < 3072)
+}
+
+fn rsa_bits(cert: &CertificateDer<'_>) -> Option<usize> {
+    let (_, parsed) = X509Certificate::from_der(cert).ok()?;
+    if let Ok(PublicKey::RSA(rsa)) = parsed.public_key().parsed() { Some(rsa.key_size()) } else { None }
 }

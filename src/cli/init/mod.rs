@@ -31,7 +31,7 @@ use holdfast_base::config::fleet::parse_name;
 use holdfast_base::tls::cluster_ca::{Authority, write_new};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::import::address;
-use holdfast_tools::pki::bundle::WRAPPING_KEY_FILE;
+use holdfast_tools::pki::bundle::{BACKUP_KEY_FILE, WRAPPING_KEY_FILE, at_rest_key_file};
 use holdfast_tools::pki::service_keys;
 pub(crate) use options::Options;
 use plan::{Planned, plan};
@@ -163,12 +163,18 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let authority = Authority::create(&pki, &cluster)?;
     for n in &nodes {
         authority.node_with_alias(&pki, n.id, &n.host, panel.as_ref().map(|url| url.host.as_str()))?;
+        write_new(&options.dir.join(at_rest_key_file(n.id)), &service_keys::keyring()?, 0o600)?;
     }
     authority.operator(&pki)?;
     for (n, text) in nodes.iter().zip(&texts) {
         write_new(&options.dir.join(format!("node-{}.toml", n.id)), text, 0o644)?;
     }
     service.iter().try_for_each(|service| service.write(&authority))?;
+    let backup_key = options.dir.join(BACKUP_KEY_FILE);
+    // A rebuilt cluster may be given the key of its backups beforehand.
+    if service.is_none() && !backup_key.exists() {
+        write_new(&backup_key, &service_keys::keyring()?, 0o600)?;
+    }
     if options.is_plain_relay() {
         write_new(&options.dir.join(WRAPPING_KEY_FILE), &service_keys::keyring()?, 0o600)?;
     }
@@ -186,6 +192,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     model.iter().try_for_each(|model| model.print_needs(&texts))?;
     println!("keep {} safe: it signs certificates of new nodes", pki.join("ca.key").display());
+    println!("keep {} safe: it opens your backups", backup_key.display());
     if options.is_plain_relay() {
         println!(
             "keep {} with your backups: it opens your DKIM keys",

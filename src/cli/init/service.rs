@@ -16,7 +16,8 @@ use holdfast_base::tls::x509::{self, X509};
 use toml::{Table, Value};
 
 const DATACENTERS_MAX: usize = 3;
-use holdfast_tools::pki::bundle::{ACME_CA_FILE, FIRST_DKIM_KEY_FILE, WRAPPING_KEY_FILE, at_rest_key_file};
+use holdfast_tools::logstore::archive_keys;
+use holdfast_tools::pki::bundle::{ACME_CA_FILE, BACKUP_KEY_FILE, FIRST_DKIM_KEY_FILE, WRAPPING_KEY_FILE};
 use holdfast_tools::pki::service_keys as keys;
 
 use super::derived::{FIREWALL_FILE, ZONE_FILE, listed_dkim_records};
@@ -29,7 +30,6 @@ use super::plan::{Planned, public_address, service_hostname};
 use super::settings::{self, merge, setting, table};
 use super::zone;
 
-const BACKUP_KEY_FILE: &str = "backup.key";
 const SUPERUSER_KEY_FILE: &str = "superuser.key";
 /// The playbook, as the package installs it.
 const PLAYBOOK: &str = "/usr/share/holdfast/ansible/site.yml";
@@ -141,11 +141,8 @@ impl<'a> Service<'a> {
         let dir = &self.options.dir;
         let home = self.home();
         self.files.iter().try_for_each(|(name, text, mode)| write_new(&dir.join(name), text, *mode))?;
-        for node in self.nodes {
-            write_new(&dir.join(at_rest_key_file(node.id)), &keys::keyring()?, 0o600)?;
-        }
         let store = self.store_name()?;
-        for (name, role) in [(&*store, Role::Logs), ("backup", Role::Admin), ("prometheus", Role::Read)] {
+        for (name, role) in [(&*store, Role::Logs), ("backup", Role::Admin), ("prometheus", Role::Monitor)] {
             let issued_unix_ms = clock::wall().timestamp_millis() as u64;
             let operator =
                 Operator { name: name.into(), role, issued_unix_ms, us_person: role == Role::Logs };
@@ -296,7 +293,7 @@ fn found(
     files: &mut Vec<(&'static str, String, u32)>,
 ) -> anyhow::Result<Common> {
     let wrapping = keys::keyring()?;
-    let (identity, public_key) = keys::age_identity()?;
+    let (identity, public_key) = archive_keys::generate();
     files.extend([
         (FIRST_DKIM_KEY_FILE, keys::first_dkim_key(domain, &wrapping)?, 0o600),
         (WRAPPING_KEY_FILE, wrapping, 0o600),

@@ -51,7 +51,6 @@ pub(super) fn common(options: &Options, domain: &str, postmaster: Option<&str>, 
     set(&mut all, "panel", "sender", own_sender(domain));
     set(&mut all, "panel", "mx", vec![format!("mx.{domain}")]);
     set(&mut all, "panel", "smarthost", format!("send.{domain}"));
-    set(&mut all, "panel", "routing_needs_consent", true);
     set(&mut all, "authentication", "domain", domain);
     set(&mut all, "authentication", "key_file", WRAPPING_KEY_FILE);
     set(&mut all, "authentication", "first_key_file", FIRST_DKIM_KEY_FILE);

@@ -19,7 +19,7 @@ use crate::operations::audit_recorder::{Act, Scope, changes};
 use crate::operations::error::OperationError;
 use crate::operations::route_check::HostCheck;
 use crate::operations::route_survey::RouteSurvey;
-use crate::operations::routes::QueuedMail;
+use crate::operations::routes::{QueuedMail, RouteNote, route_name};
 use crate::operations::settings_patch::{RouteLifetime, SettingsPatch};
 
 /// The customer's words for a change of a route, and for its removal.
@@ -77,17 +77,20 @@ impl Operation for UpdateRoute {
     }
 
     async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
-        let UpdateRoute { domain, options, force } = self;
+        let UpdateRoute { domain, mut options, force } = self;
         let service = context.service;
         if let Ok(domain) = address::domain(&domain) {
             service.before_routing(&domain, &options).await?;
         }
+        let kept = context.operations.tls_to_keep(&route_name(&domain)?, &options).await;
+        options.tls = options.tls.or(kept.map(|policy| policy.word().into()));
         if !force {
             context.operations.test_new_hosts(&domain, &options).await?;
         }
         let endings = Endings::prepare(service, &[&domain], &[]).await?;
         let warnings = alias_warnings(service, &domain, &options);
-        let set = context.operations.set_route(&domain, &options).await?;
+        let mut set = context.operations.set_route(&domain, &options).await?;
+        set.notes.extend(kept.map(RouteNote::TlsKept));
         context.record(set.audited());
         let mut changed = RouteChanged::from(&set);
         changed.notes.extend(warnings);

@@ -154,12 +154,19 @@ async fn serve(
     };
     let write = async {
         let all = async {
+            let mut is_first = true;
             while let Some(item) = items.recv().await {
+                // A revocation ends a long answer. The first item may tell of the operator's own.
+                if let Some(operator) = operator.as_ref().filter(|_| !std::mem::take(&mut is_first))
+                    && let Err(refusal) = operations.authorize(operator, Role::Monitor)
+                {
+                    return Ok(Err(refusal));
+                }
                 let line = serde_json::to_string(&ResponseLine::Item(item))? + "\n";
                 watcher.iter_mut().for_each(|it| it.read(&line));
                 writer.write_all(line.as_bytes()).await?;
             }
-            anyhow::Ok(())
+            anyhow::Ok(Ok(()))
         };
         let written = all.await;
         // Closing the channel cancels an operation that is still sending.
@@ -167,7 +174,7 @@ async fn serve(
         written
     };
     let (result, written) = tokio::join!(answer, write);
-    written?;
+    let result = written?.and(result);
     let mut end = serde_json::to_vec(&ResponseLine::End { error: result.err().map(Into::into) })?;
     end.push(b'\n');
     writer.write_all(&end).await?;

@@ -17,6 +17,9 @@ use serde::de::DeserializeOwned;
 
 use super::api::Request;
 use super::calls::Unreadable;
+use holdfast_events::trace::search::Query;
+use holdfast_events::trace::statement::Account;
+
 use super::client::{AdminClient, RequestFailed};
 use super::trace::TraceRequest;
 use crate::operations::trace::Matches;
@@ -77,6 +80,8 @@ pub async fn gather(own: &AdminClient, others: &[&AdminClient], search: Search) 
     let older = refusals.drain(..refusals.len().saturating_sub(limit)).count();
     inquiry.more = surplus + older > 0 || clusters.iter().any(|nodes| nodes.more);
     inquiry.ids = ids.into_iter().skip(surplus).cloned().collect();
+    // The first round shows whether the query names recipients, which a single node may not know.
+    let mut signs = false;
     while clusters.iter().any(|nodes| !nodes.answering.is_empty()) {
         let asked: Vec<AskedCluster> = clusters.iter_mut().map(Nodes::asked).collect();
         let expected: usize = asked.iter().map(|asked| asked.nodes.len()).sum();
@@ -84,12 +89,16 @@ pub async fn gather(own: &AdminClient, others: &[&AdminClient], search: Search) 
             Some(_) => inquiry.clusters = asked,
             None => (inquiry.nodes, inquiry.absent) = (asked[0].nodes.clone(), asked[0].absent.clone()),
         }
-        let state = Request::Trace(TraceRequest::State { inquiry: Box::new(inquiry.clone()), sign });
+        let state = Request::Trace(TraceRequest::State { inquiry: Box::new(inquiry.clone()), sign: signs });
         let items =
             join_all(clusters.iter_mut().map(|nodes| nodes.ask::<Answer>(nodes.answering.clone(), &state)))
                 .await;
         let answers: Vec<Answer> = items.into_iter().flatten().collect();
-        if answers.len() == expected {
+        if answers.len() == expected && sign && !std::mem::replace(&mut signs, true) {
+            let query = Query::parse(&inquiry.query).map_err(anyhow::Error::msg)?;
+            let mut named = answers.iter().flat_map(|it| &it.statement.messages).flat_map(Account::named);
+            inquiry.names_recipients = named.any(|it| query.matches_address(it));
+        } else if answers.len() == expected {
             let receipt = Receipt { format: inquiry.format().into(), inquiry, answers };
             return Ok(Gathered { receipt, refusals, failures: failures(clusters), fleet });
         }

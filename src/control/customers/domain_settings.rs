@@ -31,13 +31,6 @@ pub fn offered() -> impl Iterator<Item = (&'static NamedSetting<DomainSettings>,
     DomainSettings::NAMED.iter().filter_map(|setting| Some((setting, setting.label?)))
 }
 
-impl Caller {
-    /// True if the service checks SPF, DKIM and DMARC, so that the setting `dmarc` has an effect.
-    pub fn checks_senders(&self) -> bool {
-        self.service.operations.checks_senders()
-    }
-}
-
 /// The settings in effect for a claim. Only the offered ones are serialised.
 #[derive(Clone, Debug, Default)]
 pub struct ShownSettings(pub DomainSettings);

@@ -189,6 +189,9 @@ pub struct PeerView {
     /// Its certificate from ACME.
     #[serde(default)]
     pub acme: Option<AcmeState>,
+    /// See [`holdfast_base::machine::id`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub machine: String,
 }
 
 impl Operations {
@@ -200,6 +203,7 @@ impl Operations {
         let statuses: Vec<_> =
             report.nodes.keys().filter_map(|id| Some((*id, NodeStatus::of_member(&report, *id)?))).collect();
         PeerView {
+            machine: holdfast_base::machine::id().into(),
             members: report.nodes.iter().map(|(id, (_, node))| (*id, node.is_some())).collect(),
             misplaced: facts.misplaced(&self.cluster.members()),
             start_obstacle: start.map_or(Some("its files do not open in time".into()), Result::err),
@@ -266,7 +270,6 @@ impl Operations {
                 .chain(self.kept_rejections())
                 .chain(ending::lines(&endings, true))
                 .chain(self.unused_logins())
-                .chain(self.missing_sender_checks())
                 .chain(self.log_stores().failures())
                 .chain(self.fleet_drift())
                 .chain(capacity.iter().filter_map(Capacity::warning))

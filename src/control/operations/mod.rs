@@ -10,7 +10,7 @@
 //! | `silent_ways`, `stranded` | find dead ways to hosts, and mail that waits only because of the leader |
 //! | `tunnel`, `tunnel_state`, `detours` | reach a server through another datacenter |
 //! | `capability` | what a node can do now |
-//! | `new_hosts` | test the hosts that `route set` is about to send waiting mail to |
+//! | `new_hosts`, `kept_tls` | test the hosts that `route set` is about to send waiting mail to; keep that mail's TLS |
 //! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
 //! | `dkim`, `domain_keys` | the keys that sign the service's own mail; those of the operator's domains |
@@ -70,6 +70,7 @@ mod fleet_mail_answers;
 mod jobs;
 pub mod journal_answers;
 pub mod journals;
+mod kept_tls;
 pub mod log_stores;
 pub mod looks;
 pub mod mailboxes;

@@ -30,6 +30,9 @@ pub struct NodeStatus {
     /// Progress of the scrubber.
     #[serde(default)]
     pub scrub: Option<Scrub>,
+    /// See [`holdfast_base::machine::id`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub machine: String,
     /// State of the log's encryption.
     #[serde(default)]
     pub at_rest: Option<AtRest>,

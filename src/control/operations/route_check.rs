@@ -42,8 +42,8 @@ use holdfast_relay::deliver::host::next_hop::{NextHop, has_chosen_server, next_h
 use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
 use holdfast_relay::schedule::DestinationId;
-use holdfast_tenancy::View;
 use holdfast_tenancy::last_results::{Watch, listed, waiting_recipient};
+use holdfast_tenancy::{View, tls_partner};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -230,7 +230,9 @@ impl Operations {
         let found = {
             let queue = lock(&self.queue);
             let route = queue.route(mailbox.domain()).map(|(name, _)| name.to_string());
-            next_hop_for(&queue, &Recipient::new(mailbox.clone(), true), TlsRequest::None)
+            let is_partner = tls_partner::is_anybodys(&queue, mailbox.domain());
+            let request = if is_partner { TlsRequest::Partner } else { TlsRequest::None };
+            next_hop_for(&queue, &Recipient::new(mailbox.clone(), true), request)
                 .map(|target| (route, target))
         };
         let Some((route, target)) = found else {

@@ -14,8 +14,8 @@
 //! and the command says so. Any other change leaves it guarded. `route list` ends its line with
 //! `guarded`, and has `"guarded": true` in JSON.
 //!
-//! A route cannot be removed while another domain is its alias. Removal forgets all its options,
-//! even with `--hold`, and an interrupted removal can leave it held. `status` counts held mail, and
+//! A route cannot be removed while another domain is its alias. Removal forgets its options, with
+//! `--hold` all but the TLS policy, and an interrupted removal can leave it held. `status` counts held mail, and
 //! `route list` shows its domain. `route set` releases that mail, with the same extra time as after
 //! a pause, and `route remove --bounce` returns it. A sender in the removed domain gets no bounce,
 //! because it has nowhere to go, but the mail counts as returned.
@@ -35,7 +35,6 @@ use holdfast_core::queue::command::Command;
 use holdfast_core::queue::drill_domain;
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::quarantine::options::Profile;
-use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsMin, TlsPolicy};
 use holdfast_relay::deliver::host::next_hop::pending_under;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
@@ -117,12 +116,6 @@ impl RouteSet {
     }
 }
 
-const NO_SENDER_CHECKS: &str = "--dmarc checks no sender until the node files have [authentication] domain";
-
-fn asks_for_sender_checks(route: &DomainSettings) -> bool {
-    !matches!(route.dmarc, DmarcAction::Auto | DmarcAction::Off)
-}
-
 /// A remark on a valid route that may not do what the operator expects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteNote {
@@ -142,8 +135,8 @@ pub enum RouteNote {
     NoClientCertificate,
     /// The route asks for the profile `full`, and this node has no such scanner.
     NoFullScanner,
-    /// The route asks for the sender checks, and this node makes none.
-    NoSenderChecks,
+    /// No TLS policy was named, so the route has the one under which its waiting mail was accepted.
+    TlsKept(TlsPolicy),
     /// TLS 1.3 is the minimum, and TLS is opportunistic.
     TlsMinOpportunistic,
     /// TLS 1.3 is the minimum, and TLS is off.
@@ -165,9 +158,17 @@ impl fmt::Display for RouteNote {
                     "each datacenter may open one connection, so {clusters} may be open at once"
                 );
             }
-            Self::WasHeld => "a held route keeps no options: those not named have their defaults",
+            Self::WasHeld => {
+                "a held route keeps only its TLS policy: other options not named have their defaults"
+            }
             Self::GuardLifted => "it is no longer a customer route: its hosts may have any address and port",
-            Self::NoSenderChecks => NO_SENDER_CHECKS,
+            Self::TlsKept(policy) => {
+                let word = policy.word();
+                return write!(
+                    f,
+                    "its waiting mail was accepted under --tls {word}, so that stays: name --tls to lower it"
+                );
+            }
             Self::PinsKept => "the pinned keys stay: if the new hosts have others, use --pin or --no-pin",
             Self::LoginLost => "[delivery] credentials has a login for an old host, and none for the new",
             Self::LoginUnverified => {
@@ -335,24 +336,6 @@ impl Operations {
         unused.into_iter().map(|(host, warning)| (host.map(Into::into), warning)).collect()
     }
 
-    /// True if this node checks SPF, DKIM and DMARC, so that the option `dmarc` has an effect.
-    pub fn checks_senders(&self) -> bool {
-        self.facts.get().config.as_ref().is_some_and(|config| !config.authentication.domain.is_empty())
-    }
-
-    /// Returns the warning for routes that ask for sender checks in vain.
-    pub(super) fn missing_sender_checks(&self) -> Option<String> {
-        if self.checks_senders() {
-            return None;
-        }
-        let queue = lock(&self.queue);
-        let (name, _) = queue
-            .routes()
-            .iter()
-            .find(|(_, entry)| entry.route.as_ref().is_some_and(asks_for_sender_checks))?;
-        Some(format!("route {name}: {NO_SENDER_CHECKS}"))
-    }
-
     /// Names what this node's files lack for `route`, and the logins that just miss it.
     fn notes_on_node_file(&self, domain: &str, route: &DomainSettings) -> Vec<RouteNote> {
         let lacks_certificate =
@@ -361,8 +344,6 @@ impl Operations {
         let scorer = self.handles.scanners.section().scorer(route.filter_profile);
         let falls_back = route.filter_profile == Profile::Full && scorer == Some(Scanner::Local);
         notes.extend(falls_back.then_some(RouteNote::NoFullScanner));
-        let is_unchecked = asks_for_sender_checks(route) && !self.checks_senders();
-        notes.extend(is_unchecked.then_some(RouteNote::NoSenderChecks));
         if !route.guarded && !route.hosts.is_empty() && !self.has_login(route) {
             let is_near = |host: &Option<String>| {
                 domain == "*" || route.hosts.iter().any(|(name, _)| Some(name) == host.as_ref())
@@ -428,6 +409,7 @@ impl Operations {
                 waiting => return Err(mail_waits(&domain, waiting)),
             }
         }
+        self.note_tls_before_hold(&[&domain]).await?;
         if !self.change_route(&domain, RouteChange::Hold, Some(entry.made_by), Fence::Any).await? {
             return Err(changed_meanwhile(&domain));
         }

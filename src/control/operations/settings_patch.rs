@@ -215,7 +215,7 @@ impl SettingsPatch {
         Ok(route)
     }
 
-    fn names_main(&self) -> bool {
+    pub(super) fn names_main(&self) -> bool {
         self.named.get("alias_of").and_then(|main| main.as_str()).is_some_and(|main| !main.trim().is_empty())
     }
 

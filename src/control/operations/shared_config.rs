@@ -129,7 +129,13 @@ impl Operations {
         }
         super::aliases::complete(&lock(&self.queue), &mut change)?;
         self.refuse_if_mail_waits(&change.routes).await?;
-        if dry_run { self.configure_command(change).map(drop) } else { self.commit_config(change).await }
+        self.refuse_forgotten_tls(&change.routes).await?;
+        if dry_run {
+            return self.configure_command(change).map(drop);
+        }
+        let held = change.routes.iter().filter(|(_, (_, change))| *change == RouteChange::Hold);
+        self.note_tls_before_hold(&Vec::from_iter(held.map(|(name, _)| name.as_str()))).await?;
+        self.commit_config(change).await
     }
 
     /// Words the values that `change` would replace, and its own. Pauses, then removals, come first.

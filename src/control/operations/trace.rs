@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 
 use holdfast_base::background::{BackgroundJob, IDLE_PAUSE, Topic};
 use holdfast_base::clock;
+use holdfast_base::machine;
 use holdfast_base::sync::lock;
 use holdfast_core::queue::message::RecipientState;
+use holdfast_core::queue::message::SENT_AS_TAG;
 use holdfast_core::queue::{Message, MessageId, Queue};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_events::maillog::{address_for_log, sanitize};
@@ -15,7 +17,7 @@ use holdfast_events::trace::account::without_fleet;
 use holdfast_events::trace::outline::Outline;
 use holdfast_events::trace::receipt::{Answer, Inquiry};
 use holdfast_events::trace::refusal::Refusal;
-use holdfast_events::trace::scope::{Scope, Sight};
+use holdfast_events::trace::scope::{Scope, Sight, drop_foreign_notices};
 use holdfast_events::trace::search::{MESSAGES_MAX, Matching, Query, keep_newest};
 use holdfast_events::trace::statement::{Account, Coverage, Custody, GapCause, Statement, Time, Waiting};
 use holdfast_tenancy::View;
@@ -227,6 +229,13 @@ impl Operations {
                 account.recipients.extend(recipients);
             }
         }
+        if inquiry.names_recipients {
+            let query = Query::parse(&inquiry.query).map_err(OperationError::Invalid)?;
+            for account in &mut messages {
+                account.narrow(|recipient| query.matches_address(recipient));
+                drop_foreign_notices(account);
+            }
+        }
         let mut statement = self.own_statement(coverage, messages);
         if !inquiry.is_of_fleet() {
             without_fleet(&mut statement);
@@ -248,6 +257,12 @@ impl Operations {
             node,
             power: placement.map(|own| own.power.clone()).unwrap_or_default(),
             network: placement.map(|own| own.network.clone()).unwrap_or_default(),
+            // A node of 1.0.0 would pass the statement on without it, which breaks the signature.
+            machine: if lock(&self.queue).tags().contains(&SENT_AS_TAG) {
+                machine::id().into()
+            } else {
+                String::new()
+            },
             members: members.keys().copied().collect(),
             made_at: clock::wall().into(),
             coverage,

@@ -76,7 +76,9 @@ impl Operations {
     /// Reads the mail that this node has collected.
     pub(super) async fn own_examples(&self) -> Result<Vec<Example>, OperationError> {
         let section = self.handles.scanners.section();
-        let read = move || section.corpus().map(|it| examples::read(it, clock::unix_s())).unwrap_or_default();
+        let keys = self.handles.scanners.keys.get();
+        let read =
+            move || section.corpus().map(|it| examples::read(it, &keys, clock::unix_s())).unwrap_or_default();
         holdfast_cluster::blocking(read).await.map_err(interrupted)
     }
 

@@ -223,6 +223,8 @@ tagged! {
         1016 is_awaited: bool,
         /// True for the mail of a client that may relay, and for the DSNs about it.
         1017 is_of_client: bool,
+        /// The domains, beside the sender's, in whose name a client has sent it.
+        1018 sent_as: BTreeSet<String>,
     }
 }
 
@@ -232,6 +234,9 @@ pub const HOLDERS_TAG: Tag = Tag(1007);
 pub const DIGESTS_TAG: Tag = Tag(1012);
 /// The tag of an envelope's `prefix`.
 pub const PREFIX_TAG: Tag = Tag(1001);
+/// The tag of an envelope's `sent_as`.
+pub const SENT_AS_TAG: Tag = Tag(1018);
+
 /// The tag of an envelope's `is_submitted`.
 pub const SUBMITTED_TAG: Tag = Tag(1008);
 

@@ -148,7 +148,7 @@ pub enum Delimiter {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DmarcAction {
-    /// Automatic: record the results for a customer's domain, and check nothing for others
+    /// Automatic: record the results
     #[default]
     Auto,
     /// Check nothing

@@ -81,6 +81,9 @@ pub struct Inquiry {
     /// The customer who asked, and sees only its own recipients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Scope>,
+    /// True if the query names recipients. The statements then name no others, who may be blind ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub names_recipients: bool,
 }
 
 impl Inquiry {

@@ -123,7 +123,7 @@ impl Sight<'_> {
 }
 
 /// Removes the notices from a narrowed account, unless it has a bounce that explains them.
-pub(super) fn drop_foreign_notices(account: &mut Account) {
+pub fn drop_foreign_notices(account: &mut Account) {
     let is_bounce = |step: &Step| matches!(step, Step::Attempt { status: word, .. } | Step::Operator { action: word, .. } if word == "bounced");
     let has_bounce = account.events.iter().any(|event| is_bounce(&event.step));
     account.events.retain(|event| match &event.step {

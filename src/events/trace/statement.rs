@@ -84,6 +84,9 @@ pub struct Statement {
     pub power: String,
     /// The node's network label.
     pub network: String,
+    /// A name that nodes share if they run on one machine.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub machine: String,
     /// The cluster's members, as this node knows them.
     pub members: Vec<u64>,
     /// The node's clock when it made the statement.
@@ -168,6 +171,38 @@ pub struct Account {
     pub events: Vec<Event>,
     /// Journal lines that were left out to bound the answer.
     pub omitted: u64,
+}
+
+impl Account {
+    /// Leaves out the recipients for which `is_asked` is false, and whatever could name them.
+    pub fn narrow(&mut self, is_asked: impl Fn(&str) -> bool) {
+        self.recipients.retain(|it| is_asked(it));
+        self.waiting.retain(|it| is_asked(&it.recipient));
+        self.quarantined.retain(|it| is_asked(&it.recipient));
+        self.events.retain(|event| match &event.step {
+            Step::Note { text } => !text.contains('@'),
+            step => step.recipient().is_none_or(&is_asked),
+        });
+    }
+
+    /// Lists all the recipients that it names.
+    pub fn named(&self) -> impl Iterator<Item = &str> {
+        let unsettled = self.waiting.iter().chain(&self.quarantined).map(|it| it.recipient.as_str());
+        let of_steps = self.events.iter().filter_map(|event| event.step.recipient());
+        self.recipients.iter().map(String::as_str).chain(unsettled).chain(of_steps)
+    }
+}
+
+impl Step {
+    fn recipient(&self) -> Option<&str> {
+        match self {
+            Step::Attempt { recipient, .. }
+            | Step::Operator { recipient, .. }
+            | Step::Judged { recipient, .. }
+            | Step::LeftQuarantine { recipient, .. } => Some(recipient),
+            _ => None,
+        }
+    }
 }
 
 /// The state of a node's copy of a message.

@@ -43,7 +43,7 @@ fn of_fleet(receipt: &Receipt) -> Vec<Story> {
     let ids: BTreeSet<&str> = by_part.iter().flat_map(|accounts| accounts.keys().copied()).collect();
     let story = |id| {
         let accounts = by_part.iter().map(|accounts| accounts.get(id).map_or(&[][..], Vec::as_slice));
-        story(id, &Vec::from_iter(parts.iter().zip(accounts)))
+        story(id, &Vec::from_iter(parts.iter().zip(accounts))).with_machines(receipt)
     };
     ids.into_iter().map(story).collect()
 }

@@ -63,6 +63,9 @@ pub struct NodeEvent {
     pub datacenter: Option<String>,
     /// The node's id.
     pub node: u64,
+    /// True for copies on nodes that now run on one machine.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub one_machine: bool,
     /// The event.
     #[serde(flatten)]
     pub event: Event,
@@ -140,7 +143,10 @@ pub(super) type Accounts<'a> = [(u64, &'a Account)];
 
 /// Returns the story of each requested message in a cluster outside a fleet, oldest first.
 pub(super) fn of_cluster(receipt: &Receipt) -> Vec<Story> {
-    accounts(receipt).into_iter().map(|(id, accounts)| story(receipt, id, &accounts)).collect()
+    accounts(receipt)
+        .into_iter()
+        .map(|(id, accounts)| story(receipt, id, &accounts).with_machines(receipt))
+        .collect()
 }
 
 /// Sorts the accounts of one cluster by their message.
@@ -212,6 +218,23 @@ impl Story {
         self.time_of(is_arrival)
     }
 
+    /// Marks the copies that lay on one machine.
+    pub(super) fn with_machines(mut self, receipt: &Receipt) -> Story {
+        for NodeEvent { datacenter, one_machine, event, .. } in &mut self.events {
+            let (Step::Durable { nodes, .. } | Step::CopyKept { nodes, .. }) = &event.step else { continue };
+            let machine_of = |node: &u64| {
+                let mut own = receipt.statements().filter(|it| it.node == *node);
+                Some(
+                    own.find(|it| receipt.inquiry.datacenter_of(it) == datacenter.as_deref())?
+                        .machine
+                        .as_str(),
+                )
+            };
+            *one_machine = holdfast_base::machine::is_one(nodes.iter().map(machine_of));
+        }
+        self
+    }
+
     /// Returns the time after which a gap hides nothing: an erasure proves the settlement.
     pub(super) fn ended(&self) -> Time {
         let is_over = self.time_of(|step| matches!(step, Step::Erased { .. })).is_some()
@@ -234,6 +257,7 @@ pub(super) fn events(datacenter: Option<&str>, accounts: &Accounts<'_>) -> impl 
         account.events.iter().map(move |event| NodeEvent {
             datacenter: datacenter.clone(),
             node: *node,
+            one_machine: false,
             event: event.clone(),
         })
     })

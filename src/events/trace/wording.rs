@@ -72,6 +72,9 @@ pub fn timeline(story: &Story) -> Vec<(&NodeEvent, Phrase<'_>)> {
             _ => rows.extend(run.iter().map(|each| (each, phrase(&each.event.step)))),
         }
     }
+    for (_, phrase) in rows.iter_mut().filter(|(each, _)| each.one_machine) {
+        phrase.lines.insert(1, "but these nodes run on one machine".into());
+    }
     rows
 }
 

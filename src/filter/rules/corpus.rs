@@ -21,12 +21,15 @@ use futures_util::{StreamExt, stream};
 use holdfast_authentication::header::Header;
 use holdfast_core::text::counted;
 
+use holdfast_storage::encryption::Keyring;
+
 use super::examples::FEATURES_EXTENSION;
 use super::folders::Listing;
 use super::forwards;
 use crate::model::features::Features;
 use crate::reading::{Attachment, is_mail, split};
 use crate::rspamd::{self, Scored};
+use crate::sealed;
 use crate::source::{ScanError, Source};
 
 /// Largest message.
@@ -122,13 +125,19 @@ fn ranges(reader: &mut dyn BufRead, size: u64) -> io::Result<Vec<Range<u64>>> {
 }
 
 /// Lists the messages in a file. A compressed one takes its size from `room_bytes`.
-fn samples_in(path: &Path, is_spam: bool, room_bytes: &mut u64) -> io::Result<Vec<Sample>> {
+fn samples_in(path: &Path, is_spam: bool, keys: &Keyring, room_bytes: &mut u64) -> io::Result<Vec<Sample>> {
     // Opening a pipe would wait for ever.
     let size = Some(path.metadata()?).filter(|it| it.is_file()).ok_or(io::ErrorKind::InvalidInput)?.len();
     let mut reader = BufReader::new(File::open(path)?);
-    let (found, unpacked) = if reader.fill_buf()?.starts_with(b"\x1f\x8b") {
+    let is_sealed = reader.fill_buf()?.starts_with(sealed::MARK);
+    let (found, unpacked) = if is_sealed || reader.fill_buf()?.starts_with(b"\x1f\x8b") {
         let mut all = Vec::new();
-        MultiGzDecoder::new(reader).take(*room_bytes + 1).read_to_end(&mut all)?;
+        if is_sealed {
+            reader.take(MESSAGE_BYTES_MAX).read_to_end(&mut all)?;
+            all = sealed::open(keys, all).ok_or(io::ErrorKind::Unsupported)?;
+        } else {
+            MultiGzDecoder::new(reader).take(*room_bytes + 1).read_to_end(&mut all)?;
+        }
         *room_bytes = room_bytes.checked_sub(all.len() as u64).ok_or(io::ErrorKind::OutOfMemory)?;
         (ranges(&mut &all[..], all.len() as u64)?, Some(Arc::new(all)))
     } else {
@@ -219,6 +228,7 @@ impl Corpus {
     pub fn read(
         ham: &[PathBuf],
         spam: &[PathBuf],
+        keys: &Keyring,
         limit: usize,
         report: &mut dyn FnMut(&Summary),
     ) -> anyhow::Result<Corpus> {
@@ -234,7 +244,12 @@ impl Corpus {
                     summary.hashed += 1;
                     continue;
                 }
-                let found = samples_in(&path, is_spam, &mut room_bytes);
+                let found = samples_in(&path, is_spam, keys, &mut room_bytes);
+                ensure!(
+                    !found.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::Unsupported),
+                    "{} is sealed; name the at-rest key of the node that wrote it with --key-file",
+                    path.display()
+                );
                 ensure!(
                     !found.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::OutOfMemory),
                     "{}: the compressed files hold over 2 GiB; unpack them first",
@@ -341,9 +356,14 @@ mod tests {
             fs::create_dir_all(folder.path().join(name).parent().unwrap()).unwrap();
             fs::write(folder.path().join(name), text).unwrap();
         }
-        let corpus =
-            Corpus::read(&[folder.path().join("ham")], &[folder.path().join("spam")], 9, &mut |_| {})
-                .unwrap();
+        let corpus = Corpus::read(
+            &[folder.path().join("ham")],
+            &[folder.path().join("spam")],
+            &Keyring::default(),
+            9,
+            &mut |_| {},
+        )
+        .unwrap();
         assert_eq!(
             (corpus.count(false), corpus.count(true), corpus.unreadable, corpus.mislabelled),
             (3, 1, 2, 1)
@@ -392,8 +412,10 @@ mod tests {
         let [maildir, profile, reported] =
             ["Maildir", "profile", "reported"].map(|it| folder.path().join(it));
         let mut printed = String::new();
-        let corpus =
-            Corpus::read(&[maildir, profile], &[reported], 9, &mut |it| printed += &it.to_string()).unwrap();
+        let corpus = Corpus::read(&[maildir, profile], &[reported], &Keyring::default(), 9, &mut |it| {
+            printed += &it.to_string()
+        })
+        .unwrap();
         let described = corpus.samples.iter().map(|it| {
             let text = String::from_utf8(it.read().unwrap()).unwrap();
             (it.is_spam, text.lines().last().unwrap().to_owned(), it.unix_s / 86_400 - 20_818)

@@ -17,9 +17,12 @@ use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 
+use holdfast_storage::encryption::Keyring;
+
 use crate::model::choice::Donor;
 use crate::model::features::Features;
 use crate::reading::is_mail;
+use crate::sealed;
 
 /// The folder of the traps' mail, below `spam`.
 pub const TRAPS_FOLDER: &str = "traps";
@@ -31,8 +34,8 @@ pub const KEPT_S: u64 = 90 * 86_400;
 pub const PER_FOLDER_MAX: usize = 50;
 /// Most bytes that a node offers of each label. The newest mail fills them.
 const OFFER_BYTES_MAX: usize = 3 << 20;
-/// The start of a file that is read.
-const FILE_BYTES_MAX: u64 = 2 << 20;
+/// The start of a file that is read. It has room for the largest report with its seal.
+const FILE_BYTES_MAX: u64 = (2 << 20) + 1024;
 /// The bytes of an example beside its features, and those of each feature.
 const EXAMPLE_BYTES: (usize, usize) = (400, 4);
 
@@ -89,11 +92,12 @@ fn origin_of(folder: &Path, is_spam: bool) -> Option<Origin> {
     }
 }
 
-fn read_features(path: &Path) -> Option<Features> {
+fn read_features(path: &Path, keys: &Keyring) -> Option<Features> {
     let mut bytes = Vec::new();
     // Opening a pipe would wait for ever.
     let file = path.is_file().then(|| fs::File::open(path).ok())??;
     file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    let bytes = sealed::open(keys, bytes)?;
     if path.extension().is_some_and(|it| it == FEATURES_EXTENSION) {
         return Features::try_from(String::from_utf8(bytes).ok()?).ok().filter(|it| !it.slots().is_empty());
     }
@@ -101,7 +105,7 @@ fn read_features(path: &Path) -> Option<Features> {
 }
 
 /// Reads the newest mail of both labels.
-pub fn read(corpus: &Path, now_unix_s: u64) -> Vec<Example> {
+pub fn read(corpus: &Path, keys: &Keyring, now_unix_s: u64) -> Vec<Example> {
     let mut examples = Vec::new();
     for (label, is_spam) in [("ham", false), ("spam", true)] {
         let mut files = Vec::new();
@@ -119,7 +123,7 @@ pub fn read(corpus: &Path, now_unix_s: u64) -> Vec<Example> {
         let mut bytes = 0;
         for (unix_s, origin, path) in files {
             // A newer message may have replaced it.
-            let Some(features) = read_features(&path) else { continue };
+            let Some(features) = read_features(&path, keys) else { continue };
             bytes += EXAMPLE_BYTES.0 + EXAMPLE_BYTES.1 * features.slots().len();
             if bytes > OFFER_BYTES_MAX {
                 break;

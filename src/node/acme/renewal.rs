@@ -22,7 +22,7 @@ use holdfast_base::tls::certificate::date;
 use holdfast_base::tls::pem_file;
 use holdfast_base::tls::x509::{Validity, X509};
 use holdfast_relay::deliver::host::resolve::published;
-use rcgen::{KeyPair, PKCS_RSA_SHA256};
+use rcgen::{KeyPair, PKCS_RSA_SHA256, RsaKeySize};
 use tokio::time::timeout;
 
 use super::order::{self, Cost};
@@ -115,11 +115,14 @@ impl Renewal {
         }
         let file = stored.file.with_extension("json");
         let read = || pem_file::read(&file).ok().and_then(|text| serde_json::from_str(&text).ok());
+        let advice = self.advice.as_ref().filter(|it| Some(&it.leaf) == stored.served.as_ref());
+        let window = advice.and_then(|it| it.window);
         let schedule = self.schedule.get_or_insert_with(|| read().unwrap_or_default());
         schedule.concern(&settings.origin.directory, &settings.subject());
         if is_hurried {
             schedule.hurry();
         }
+        window.into_iter().for_each(|[start, _]| schedule.note_request(start, clock::unix_s()));
         let is_rehearsed = self.obstacle.as_ref().is_some_and(|(.., next)| clock::now() < *next);
         if is_rehearsed || schedule.waits_until(clock::unix_s()).is_some() {
             return Ok(false);
@@ -170,7 +173,10 @@ impl Renewal {
                 &new
             }
             (None, KeyKind::Rsa) => {
-                new = holdfast_cluster::blocking(|| KeyPair::generate_for(&PKCS_RSA_SHA256)).await??;
+                new = holdfast_cluster::blocking(|| {
+                    KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_3072)
+                })
+                .await??;
                 &new
             }
         };

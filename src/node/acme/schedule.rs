@@ -2,7 +2,7 @@
 //!
 //! | after | the next order waits |
 //! | --- | --- |
-//! | a certificate | a third of its lifetime, up to 84 hours |
+//! | a certificate | a third of its lifetime, up to 84 hours; an hour if the authority asks for its renewal |
 //! | a failed check of a name, or a failure to issue | 15 minutes, doubling up to 6 hours |
 //! | any other failure | 10 s, doubling up to an hour |
 //! | the authority's `Retry-After` | that long, up to a week |
@@ -49,6 +49,15 @@ impl Schedule {
     /// Ends the node's own wait.
     pub(super) fn hurry(&mut self) {
         self.pause_s = 0;
+    }
+
+    /// Shortens the pause after a certificate whose authority wants it renewed from `start` on, as
+    /// before a revocation. The hour that stays bounds the orders of a node with a wrong clock.
+    pub(super) fn note_request(&mut self, start: i64, now: u64) {
+        let was_due_early = start < (self.ordered_at + self.pause_s) as i64;
+        if self.failure.is_none() && start <= now as i64 && was_due_early {
+            self.pause_s = self.pause_s.min(HOUR_S);
+        }
     }
 
     /// Returns the time before which no order may begin, if that lies ahead.
@@ -137,4 +146,18 @@ mod tests {
         schedule.concern("two", "other names");
         assert_eq!(schedule.waits_until(NOW), None);
     }
+}
+
+#[test]
+fn an_authoritys_request_ends_the_pause_after_a_certificate_but_not_after_a_failure() {
+    let (ordered, now) = (1_000_000, 1_000_000 + 2 * HOUR_S);
+    let mut schedule = Schedule::default();
+    schedule.note_success(ordered, 90 * 24 * HOUR_S);
+    schedule.note_request((ordered + 60 * 24 * HOUR_S) as i64, now);
+    assert_eq!(schedule.waits_until(now), Some(ordered + SUCCESS_PAUSE_MAX_S));
+    schedule.note_request(now as i64 - 1, now);
+    assert_eq!(schedule.waits_until(now), None);
+    (0..6).for_each(|_| schedule.note_failure(now, "no".into(), true, 0));
+    schedule.note_request(now as i64 - 1, now);
+    assert_eq!(schedule.waits_until(now + 2 * HOUR_S), Some(now + 6 * HOUR_S));
 }

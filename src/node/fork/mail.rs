@@ -116,8 +116,7 @@ impl Merge {
         let is_at_risk = |number: &u16| {
             let to = &envelope.recipients[usize::from(*number)];
             let domain = to.address.domain();
-            let is_partner =
-                |it| tls_partner::of_outgoing(it, &envelope.sender, envelope.outgoing(), domain).is_some();
+            let is_partner = |it| tls_partner::of_outgoing(it, envelope, domain).is_some();
             let has_lost_partner = to.relay_allowed && is_partner(&survivor.queue) && !is_partner(&queue);
             // A customer's outgoing mail follows `*`, whatever route its domain has.
             let is_lost =

@@ -200,7 +200,7 @@ async fn settings(cx: Context) -> PageResult {
                 "Everybody in the recipient list can ask for a link by mail, and then sees only their own \
                  mailbox. Turning this off locks them out at once."))
             @if let Some(main) = main { (alias_note(&cx, main, "/settings")) }
-            @else if domain.has_relay { (named_settings(&form, caller.checks_senders(), domain.settings.0.filter)) } @else {
+            @else if domain.has_relay { (named_settings(&form, domain.settings.0.filter)) } @else {
                 p.muted { "More settings appear here once the domain has a destination server." }
             }
             (ui::actions(ui::submit("Save")))
@@ -234,9 +234,9 @@ async fn settings(cx: Context) -> PageResult {
     Screen::new("Domain settings", body).ok()
 }
 
-fn named_settings(form: &Form, checks_senders: bool, is_filtered: bool) -> Markup {
+fn named_settings(form: &Form, is_filtered: bool) -> Markup {
     html! {
-        @for (setting, label) in offered().filter(|(it, _)| !SET_APART.contains(&it.name) && (checks_senders || it.name != "dmarc")) {
+        @for (setting, label) in offered().filter(|(it, _)| !SET_APART.contains(&it.name)) {
             @let choices = Vec::from_iter(choices_of(setting.name).iter().copied().filter(|it| is_filtered || it.0 != "quarantine"));
             @let hint = HINTS.iter().find(|it| it.0 == setting.name).map_or("", |it| it.1);
             @if choices.is_empty() {

@@ -7,11 +7,13 @@ use futures_util::future::BoxFuture;
 use holdfast_base::clock;
 use holdfast_base::own_hosts::OwnHosts;
 use holdfast_base::reloadable::Reloadable;
+use holdfast_base::sync::lock;
 use holdfast_cluster::Cluster;
 use holdfast_core::queue::Queue;
 use holdfast_events::counters::Counters;
 use holdfast_events::maillog::MailLog;
 use holdfast_fleet::settings::SharedSettings;
+use holdfast_tenancy::tls_memory::TlsHost;
 
 use super::client::connection::Tunnel;
 use super::client::refusal::Repeated;
@@ -71,6 +73,10 @@ impl DeliveryContext {
                 Some(tunnel) => here_or_there(here, (tunnel.resolve)(next_hop.clone())).await?,
                 None => here.await?,
             };
+            for host in found.hosts.iter_mut().filter(|host| host.is_of_route) {
+                host.has_done_tls =
+                    TlsHost::new(&host.name, host.address.port()).is_known(&lock(&self.queue));
+            }
             let has_choice = found.hosts.iter().any(|host| host.name != found.hosts[0].name);
             if matches!(next_hop.source, HostSource::Mx(_))
                 && !next_hop.may_be_self

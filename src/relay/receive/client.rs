@@ -22,6 +22,7 @@ use super::client_name::ClientName;
 use super::context::ListenerContext;
 use super::limits::pace::{IDLE_MAX_UNDER_LOAD, IdleLimit, POLL_INTERVAL, drain_time_left, is_too_slow};
 use super::refused_command::RefusedCommand;
+use super::rights::{Right, Rights};
 use super::session::SessionSettings;
 use super::tls::ReadAhead;
 use super::transaction::Transaction;
@@ -56,6 +57,7 @@ pub(crate) struct Client {
     pub(crate) number: u64,
     /// Protocol and cipher, once the connection is encrypted.
     pub(crate) tls: Option<String>,
+    pub(crate) rights: Rights,
     /// True if the client presented a TLS key that is in `client_keys`.
     pub(crate) has_listed_key: bool,
     /// True if the session has an operator's user, by AUTH or XCLIENT.
@@ -78,12 +80,16 @@ impl Client {
     /// Wraps and logs a new connection.
     pub(crate) fn new(
         context: &ListenerContext,
+        mut rights: Rights,
         stream: holdfast_cluster::net::Stream,
         peer: SocketAddr,
         address_counts: bool,
         number: u64,
     ) -> Client {
+        rights.add(Right::Relay(peer.ip()));
+        rights.add(Right::Xclient(peer.ip()));
         Client {
+            rights,
             settings: context.settings_for(peer.ip(), address_counts).clone(),
             stream: Box::new(stream),
             buffer: BytesMut::new(),
@@ -121,6 +127,11 @@ impl Client {
     /// True if the client's address is known and is in `relay_networks`.
     pub(crate) fn is_in_relay_networks(&self, context: &ListenerContext) -> bool {
         self.address_counts && context.relay_networks.iter().any(|network| network.contains(self.peer.ip()))
+    }
+
+    /// True if a reload has withdrawn a right that this session has.
+    pub(crate) fn has_lost_right(&self, context: &ListenerContext) -> bool {
+        self.rights.has_lost_any(context)
     }
 
     /// True if the client may relay by its address or its TLS key.
@@ -412,10 +423,11 @@ impl Client {
         };
         let tls = certificate::session_text(stream.get_ref().1);
         let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let is_listed =
-            |cert| certificate::key_digest(cert).is_some_and(|key| context.client_keys.contains(&key));
-        let is_trusted =
-            self.is_direct && shown.is_some_and(|cert| is_listed(cert) && !has_short_rsa_key(cert));
+        let key =
+            shown.filter(|cert| self.is_direct && !has_short_rsa_key(cert)).and_then(certificate::key_digest);
+        let key = key.filter(|key| context.client_keys.contains(key));
+        key.into_iter().for_each(|key| self.rights.add(Right::Key(key)));
+        let is_trusted = key.is_some();
         let trust = match (is_trusted, shown) {
             (true, _) => "Trusted",
             (false, Some(_)) => "Untrusted",

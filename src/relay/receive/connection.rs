@@ -33,6 +33,7 @@ use super::policy::callout::Answer;
 use super::policy::client_policy::ClientPolicy;
 use super::refused_command::{CredentialLines, RefusedCommand};
 use super::refused_mail::RefusedMail;
+use super::rights::{Right, Rights};
 use super::session::{ERRORS_MAX, Session, SessionAction};
 use super::transaction::Transaction;
 
@@ -45,6 +46,7 @@ const AUTH_FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// Serves one client until its connection ends.
 pub(crate) async fn serve(
     context: &ListenerContext,
+    rights: Rights,
     stream: Stream,
     peer: SocketAddr,
     address_counts: bool,
@@ -53,7 +55,7 @@ pub(crate) async fn serve(
     if let Err(e) = stream.set_nodelay() {
         tracing::debug!(error = %e, "TCP_NODELAY");
     }
-    let client = Client::new(context, stream, peer, address_counts, number);
+    let client = Client::new(context, rights, stream, peer, address_counts, number);
     let (result, mut name) = {
         let mut session = SessionLoop::new(context, client);
         (session.run().await, session.client.connected_name)
@@ -130,6 +132,13 @@ impl<'a> SessionLoop<'a> {
         self.last_chunk = self.last_message;
         loop {
             let Some(line) = self.next_line().await? else { return Ok(()) };
+            if self.client.has_lost_right(self.context) {
+                // Cause: A reload has withdrawn the client's login, key or network. Remedy: None. Its
+                // next session is judged by the new settings.
+                let text =
+                    format!("{} Error: a right of this session has ended", self.context.settings.hostname);
+                return self.close_with(Reply::new(421, "4.7.1", &text)).await.map(drop);
+            }
             // Throttle first, so that the reply to an accepted message is never delayed.
             if self.throttle_command().await? == Flow::End {
                 return Ok(());
@@ -294,6 +303,7 @@ impl<'a> SessionLoop<'a> {
         };
         let reply = match verified {
             Some(true) => {
+                self.client.rights.add(Right::Login(name.clone()));
                 self.session.log_in(name);
                 success
             }
@@ -324,6 +334,7 @@ impl<'a> SessionLoop<'a> {
         };
         if let Some(address) = attributes.address {
             self.client.address_counts = address.is_some();
+            address.into_iter().for_each(|address| self.client.rights.add(Right::Relay(address)));
             self.client.peer = SocketAddr::new(address.unwrap_or(self.client.peer.ip()), attributes.port);
             // An unknown address stands for many clients, so it takes no slot.
             self.xclient_slot = address.and_then(|address| self.context.acquire_slot(address, true));
@@ -479,7 +490,11 @@ impl<'a> SessionLoop<'a> {
 
     /// Logs that the client exceeded the limit on `what`, and closes with 421.
     async fn close_for_too_many(&mut self, what: &str) -> SessionResult<Flow> {
-        let reply = self.client.log_closing(self.context, self.context.too_many_reply(what)).await;
+        self.close_with(self.context.too_many_reply(what)).await
+    }
+
+    async fn close_with(&mut self, reply: Reply) -> SessionResult<Flow> {
+        let reply = self.client.log_closing(self.context, reply).await;
         self.replies.push(reply);
         self.client.lingering_close(&self.replies).await?;
         Ok(Flow::End)

@@ -13,7 +13,7 @@ use holdfast_tenancy::sending::denial::Denial;
 use super::client::Client;
 use super::context::ListenerContext;
 use super::domain_signature::{DomainSignature, Signed};
-use super::sender_checks::{self, CheckedSender, SenderChecks};
+use super::sender_checks::{CheckedSender, SenderChecks};
 use super::smarthost::submission::{Submission, Submitted};
 use super::transaction::Transaction;
 
@@ -58,12 +58,11 @@ impl ContentChecks {
             };
             Work::Signing(signature.into())
         } else {
-            let action = sender_checks::action_for(&context.intake.queue(), transaction);
-            let Some(sender_checker) = context.sender_checker.clone().filter(|_| action != DmarcAction::Off)
-            else {
+            let action = context.sender_checker.action_for(&context.intake.queue(), transaction);
+            if action == DmarcAction::Off {
                 return Ok(None);
-            };
-            Work::Incoming(SenderChecks::new(sender_checker, action, fields).into())
+            }
+            Work::Incoming(SenderChecks::new(context.sender_checker.clone(), action, fields).into())
         };
         Ok(Some(ContentChecks { work, header_bytes_left: body_offset }))
     }

@@ -86,8 +86,8 @@ pub struct ListenerContext {
     pub quarantine_bytes_max: u64,
     /// DNS block lists for untrusted clients, if any are set.
     pub block_lists: Option<Arc<Dnsbl>>,
-    /// The checks of SPF, DKIM and DMARC, if `[authentication] domain` is set.
-    pub sender_checker: Option<Arc<SenderChecker>>,
+    /// The checks of SPF, DKIM and DMARC.
+    pub sender_checker: Arc<SenderChecker>,
     /// Set if this listener takes customers' outgoing mail, and no other.
     pub smarthost: Option<Arc<Smarthost>>,
     /// True if our own nodes come as clients, with one customer's mail to another.

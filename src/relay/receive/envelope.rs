@@ -1,8 +1,12 @@
 //! The envelope of a received message.
 
+use std::collections::BTreeSet;
+
 use holdfast_base::clock;
 use holdfast_base::config::OutboundTls;
-use holdfast_core::queue::message::{Envelope, Extensions, Recipient, SUBMITTED_TAG, Submitter, TlsRequest};
+use holdfast_core::queue::message::{
+    Envelope, Extensions, Recipient, SENT_AS_TAG, SUBMITTED_TAG, Submitter, TlsRequest,
+};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::tls_partner;
 
@@ -54,6 +58,9 @@ pub(super) fn envelope(
         client.submits(context, transaction) && context.intake.queue().tags().contains(&SUBMITTED_TAG);
     extensions.tagged.is_of_client =
         client.is_author(context, transaction) && context.intake.queue().awaits_bounces();
+    if client.may_relay_in(context, transaction) && context.intake.queue().tags().contains(&SENT_AS_TAG) {
+        extensions.tagged.sent_as = sent_as(context, transaction, header);
+    }
     let recipient = |accepted: &AcceptedRecipient| {
         Recipient::new(accepted.mailbox.clone(), accepted.right != RelayRight::Route)
     };
@@ -68,6 +75,16 @@ pub(super) fn envelope(
             || needs_tls,
         extensions,
     }
+}
+
+/// Lists the domains, beside the sender's, in whose name a client sends.
+fn sent_as(context: &ListenerContext, transaction: &Transaction, header: &MessageHeader) -> BTreeSet<String> {
+    let sender = transaction.sender.0.as_ref().map(Mailbox::domain);
+    // `<>` and `root` name no domain, so the client's own name stands for one.
+    let lacks_domain = sender.is_none_or(|it| it.eq_ignore_ascii_case(&context.settings.hostname));
+    let client = lacks_domain.then(|| format!("x@{}", transaction.helo.0));
+    let named = header.author.iter().chain(&client).filter_map(|it| Mailbox::parse_international(it).ok());
+    named.map(|it| it.domain().to_owned()).filter(|it| it.contains('.') && Some(&**it) != sender).collect()
 }
 
 /// Notes what matters if the message is kept: whether its sender may be told, and its days in quarantine.
@@ -99,7 +116,7 @@ pub(super) fn tls_partners<'t>(
     context: &ListenerContext,
     client: &Client,
     transaction: &'t Transaction,
-    content: Option<&CheckedContent>,
+    envelope: &Envelope,
 ) -> Vec<(&'t Mailbox, String)> {
     let queue = context.intake.queue();
     let sender = &transaction.sender;
@@ -107,12 +124,7 @@ pub(super) fn tls_partners<'t>(
         RelayRight::Route => {
             client.tls.as_ref().and_then(|_| tls_partner::of_incoming(&queue, sender, to.mailbox.domain()))
         }
-        _ => tls_partner::of_outgoing(
-            &queue,
-            sender,
-            content.and_then(CheckedContent::outgoing),
-            to.mailbox.domain(),
-        ),
+        _ => tls_partner::of_outgoing(&queue, envelope, to.mailbox.domain()),
     };
     transaction.recipients.iter().filter_map(|to| Some((&to.mailbox, partner(to)?.to_owned()))).collect()
 }

@@ -37,7 +37,6 @@ use super::context::ListenerContext;
 use super::findings::Findings;
 use super::policy::recipient_policy::RejectReason;
 use super::reject_replies::filter_away;
-use super::sender_checks::action_of;
 use super::transaction::Transaction;
 
 fn read<T>(context: &ListenerContext, read: impl FnOnce(&View<'_>) -> ServiceResult<T>) -> Option<T> {
@@ -64,7 +63,11 @@ pub(super) fn check_recipient(
     let profile = settings.filter_profile;
     let waits = scanners.is_waited_for(profile, settings.if_away) && scanners.is_away(profile);
     // Without checks of senders a forged field of ours would pass.
-    if waits || context.sender_checker.is_none() { Err(RejectReason::FilterAway) } else { Ok(()) }
+    if waits || context.sender_checker.service_domain().is_none() {
+        Err(RejectReason::FilterAway)
+    } else {
+        Ok(())
+    }
 }
 
 /// True if the reply to a message cannot depend on which of the two `domains` it is for.
@@ -74,7 +77,8 @@ pub(super) fn answer_alike(context: &ListenerContext, domains: [&str; 2]) -> boo
         let queue = view.queue();
         Ok(match (DomainPolicy::of(view, domains[0])?, DomainPolicy::of(view, domains[1])?) {
             (None, None) => {
-                let [first, second] = domains.map(|it| action_of(queue, it) == DmarcAction::Follow);
+                let [first, second] =
+                    domains.map(|it| context.sender_checker.action_of(queue, it) == DmarcAction::Follow);
                 first == second
             }
             (Some(first), Some(second)) => {
@@ -152,7 +156,7 @@ impl<'a> Filtering<'a> {
                 let Some(first) = domains().find(|it| policy::filtered(&queue, it).is_some()) else {
                     return Ok(None);
                 };
-                context.sender_checker.as_ref().ok_or_else(filter_away)?;
+                context.sender_checker.service_domain().ok_or_else(filter_away)?;
                 (first, domains().filter(|other| *other != first).collect())
             }
         };
@@ -333,7 +337,7 @@ impl<'a> Filtering<'a> {
         if let Some((corpus, client)) =
             section.corpus().zip(self.client).filter(|_| is_kept && !self.may_be_customers(source))
         {
-            intake.handles.scanners.traps.keep(corpus, client, source);
+            intake.handles.scanners.traps.keep(corpus, intake.handles.scanners.keys.get(), client, source);
         }
     }
 
@@ -345,14 +349,14 @@ impl<'a> Filtering<'a> {
     /// Finds, for each domain, how the sender of incoming mail poses as somebody whom it knows.
     fn poses(&self, start: &[u8], names: &reading::Names) -> Option<Poses<'_>> {
         let mut poses = Poses::default();
-        let Some((findings, sender_checker)) = self.findings().zip(self.context.sender_checker.as_ref())
+        let Some((findings, service)) = self.findings().zip(self.context.sender_checker.service_domain())
         else {
             return Some(poses);
         };
         for policy in self.others.values().chain([&self.policy]).filter(|it| it.checks_poses()) {
             let (known, stored) = read(self.context, |view| Ok(policy.known(view)))?;
             let protected = stored.decode().ok()?;
-            let known = Known { service: sender_checker.domain().into(), protected, ..known };
+            let known = Known { service: service.into(), protected, ..known };
             let cause = known.check(start, names, findings.is_authenticated());
             // A mere mark is not worth a delay.
             let keeps = |it: Cause| it.is_forgery() || policy.settings.impersonation == Treatment::Quarantine;

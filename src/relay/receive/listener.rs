@@ -20,6 +20,7 @@ use super::connection::serve;
 use super::context::ListenerContext;
 use super::limits::admission::AdmissionState;
 use super::proxy;
+use super::rights::Rights;
 
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 1024;
@@ -77,17 +78,19 @@ async fn run(listener: Listener, context: Arc<Reloadable<ListenerContext>>) {
                 continue;
             }
         };
+        let rights = Rights::new(context.clone(), peer.ip());
         let context = context.get();
         context.counters.connections.inc();
         let number = context.sessions.next_number();
         let permit = context.sessions.acquire_permit();
-        tokio::spawn(admit(context, stream, peer, number, permit));
+        tokio::spawn(admit(context, rights, stream, peer, number, permit));
     }
 }
 
 /// Identifies the client of a new connection, checks the limits, and serves or rejects it.
 async fn admit(
     context: Arc<ListenerContext>,
+    rights: Rights,
     mut stream: Stream,
     peer: SocketAddr,
     number: u64,
@@ -117,7 +120,7 @@ async fn admit(
         context.too_many_reply("connections")
     } else {
         let span = tracing::info_span!("session", number, %client);
-        return serve(&context, stream, client, address_counts, number).instrument(span).await;
+        return serve(&context, rights, stream, client, address_counts, number).instrument(span).await;
     };
     reject_connection(&context, stream, client, number, &refusal).await;
 }

@@ -118,12 +118,18 @@ impl MessageBuffer {
 
     /// Repairs the header of a submitted message.
     pub(super) fn repair_header(&mut self, defaults: &Defaults<'_>) {
-        let start = self.trace_bytes as usize;
-        let (length, fields) = repair(&self.bytes[start..], defaults);
-        self.repair_bytes = fields.len() as i64 - length as i64;
-        self.size = self.size.saturating_add_signed(self.repair_bytes);
+        let (length, fields) = repair(self.clients_bytes().0, defaults);
         self.is_eight_bit |= !fields.is_ascii();
         self.header = Some(MessageHeader::of(&fields));
+        self.replace_fields(length, fields);
+    }
+
+    /// Replaces the client's first `length` bytes.
+    pub(super) fn replace_fields(&mut self, length: usize, fields: Vec<u8>) {
+        let start = self.trace_bytes as usize;
+        let growth = fields.len() as i64 - length as i64;
+        self.repair_bytes += growth;
+        self.size = self.size.saturating_add_signed(growth);
         self.bytes.splice(start..start + length, fields);
     }
 

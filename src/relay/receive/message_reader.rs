@@ -23,6 +23,7 @@ use holdfast_authentication::header::Header;
 use holdfast_base::clock;
 use holdfast_core::queue::message::MessageId;
 use holdfast_core::queue::outgoing::Outgoing;
+use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::smtp::reply::Reply;
 use holdfast_core::smtp::{chunk, data};
 use holdfast_events::mail_event::MailEvent;
@@ -33,6 +34,7 @@ use tokio::time::timeout;
 use tracing::Instrument;
 
 use super::accept_log::{add_acknowledgement, add_arrival};
+use super::blind_copies::without_blind_copies;
 use super::client::{Client, SessionResult};
 use super::content_checks::{CheckedContent, ContentChecks};
 use super::context::ListenerContext;
@@ -386,7 +388,25 @@ impl IncomingMessage {
     ) -> Result<Option<ContentChecks>, Reply> {
         let is_submitted = client.submits(context, &self.transaction);
         let may_be_signed = domain_signature::is_possible(context, client, &self.transaction);
-        if context.sender_checker.is_none() && !is_submitted && !may_be_signed {
+        let may_relay = is_submitted || client.may_relay_in(context, &self.transaction);
+        let (bytes, _) = self.buffer.clients_bytes();
+        if let Some((length, fields)) = may_relay.then(|| without_blind_copies(bytes)).flatten() {
+            // The field may go on beyond the bytes that have come.
+            if length == bytes.len() {
+                header_end(bytes)?;
+            }
+            self.buffer.replace_fields(length, fields);
+        }
+        let is_checked = || {
+            !may_relay
+                && context.sender_checker.action_for(&context.intake.queue(), &self.transaction)
+                    != DmarcAction::Off
+        };
+        if !is_submitted
+            && !may_be_signed
+            && context.sender_checker.service_domain().is_none()
+            && !is_checked()
+        {
             return Ok(None);
         }
         // The repair comes first, because the signature must cover it.
@@ -400,16 +420,15 @@ impl IncomingMessage {
         let (bytes, start) = self.buffer.clients_bytes();
         let end = header_end(bytes)?;
         let fields = &mut bytes[..end.fields_bytes];
-        if let Some(sender_checker) = &context.sender_checker {
-            sender_checker.screen(fields);
-            if self.transaction.is_return()
-                && context.smarthost.is_none()
-                && poses_as(&Header::parse(fields), &[sender_checker.domain()])
-            {
-                // Cause: A bounce to a forwarding address names the service's own domain in From.
-                // Remedy: None. The message is forged.
-                return Err(Reply::new(550, "5.7.1", "Error: the address in From is ours"));
-            }
+        context.sender_checker.screen(fields);
+        if let Some(domain) = context.sender_checker.service_domain()
+            && self.transaction.is_return()
+            && context.smarthost.is_none()
+            && poses_as(&Header::parse(fields), &[domain])
+        {
+            // Cause: A bounce to a forwarding address names the service's own domain in From.
+            // Remedy: None. The message is forged.
+            return Err(Reply::new(550, "5.7.1", "Error: the address in From is ours"));
         }
         ContentChecks::begin(context, client, &self.transaction, fields, start + end.body_offset)
     }
@@ -484,6 +503,11 @@ impl IncomingMessage {
 
     /// Ends the transaction: submits the message unless it is refused, and logs the result.
     async fn finish(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Reply> {
+        if client.has_lost_right(context) {
+            // Cause: A reload has withdrawn the client's right while it was sending. Remedy: None.
+            // Its next session is judged by the new settings.
+            self.refuse(Reply::new(451, "4.7.1", "Error: a right of this session has ended"));
+        }
         let refusal = match std::mem::replace(&mut self.stage, Stage::Buffering) {
             Stage::Buffering => unreachable!("`read` identifies a message whose data has ended"),
             Stage::Refused(reply) => reply.into(),
@@ -571,6 +595,7 @@ impl IncomingMessage {
         content.iter().for_each(|content| content.mark(&mut envelope));
         filtered.iter().for_each(|filtered| filtered.mark(&mut envelope));
         note_for_keeping(context, &mut envelope, content.as_ref());
+        let partners = tls_partners(context, client, &self.transaction, &envelope);
         let arrived_at = clock::wall();
         let began = clock::now();
         let span = tracing::debug_span!("accept", %id);
@@ -602,7 +627,7 @@ impl IncomingMessage {
         batch.sent_by(content.as_ref().and_then(CheckedContent::outgoing));
         add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, size);
         content.iter().for_each(|content| batch.add(&content.event(id)));
-        for (to, domain) in tls_partners(context, client, &self.transaction, content.as_ref()) {
+        for (to, domain) in partners {
             batch.add(&MailEvent::TlsPartner { id, domain: &domain, recipient: to.into() });
         }
         if let Some(filtered) = filtered {

@@ -22,12 +22,12 @@
 //! | `framing`, `message_buffer`, `pieces` | the end of its data; its bytes in memory; those that have left |
 //! | `received_header`, `envelope` | the `Received` header; the envelope |
 //! | `content_checks` | the choice between checking a message and signing it |
-//! | `repair`, `domain_signature` | the changes to a submitted header; the signature of an operator's domain |
+//! | `blind_copies`, `repair`, `domain_signature` | the changes to a client's header; the signature of an operator's domain |
 //! | `sender_checks`, `findings` | SPF, DKIM and DMARC; their field and their refusals |
 //! | `filtering` | the content filter's part at RCPT and before the 250 |
 //! | `smarthost/` | customers' outgoing mail: logins, rights, signatures, refusals |
 //! | `intake`, `accept_log` | proposals to the cluster; the log lines of a 250 |
-//! | `client`, `client_name` | a connection's stream and its client's identity |
+//! | `client`, `client_name`, `rights` | a connection's stream, its client's identity, and the end of its rights |
 //! | `refused_command` | the log text of a refused line |
 //! | `context`, `handles` | what a listener's sessions share; what the whole node shares |
 //! | `not_accepting`, `health` | reasons for taking no mail, and the check for load balancers |
@@ -36,6 +36,7 @@
 //! | `limits/` | sessions, time, rates and memory |
 
 pub mod accept_log;
+pub mod blind_copies;
 mod client;
 mod client_name;
 pub mod connection;
@@ -63,6 +64,7 @@ pub mod refused_command;
 mod refused_mail;
 mod reject_replies;
 pub mod repair;
+mod rights;
 pub mod sender_checks;
 pub mod session;
 mod session_policy;

@@ -9,7 +9,6 @@
 //! | a malformed display name | quotes, unless somebody has signed the message |
 //! | an unclear From that has the envelope sender | that address, and the rest in quotes, likewise |
 //! | no `Date` or `Message-ID` | ours (RFC 6409 §8.2, §8.3) |
-//! | `Bcc` or `Resent-Bcc` | removal (RFC 5322 §3.6.3), unless a signature covers it, as in a forwarded message |
 
 use holdfast_authentication::author::{self, Author};
 use holdfast_authentication::header::Header;
@@ -56,11 +55,6 @@ pub fn repair(message: &[u8], defaults: &Defaults<'_>) -> (usize, Vec<u8>) {
         fields.retain(|field| !Header::parse(field).has("From"));
         fields.push(from);
     }
-    for name in ["Bcc", "Resent-Bcc"] {
-        if header.has(name) && !is_signed(&header, name) {
-            fields.retain(|field| !Header::parse(field).has(name));
-        }
-    }
     let missing = [("Date", defaults.date), ("Message-ID", defaults.message_id)]
         .into_iter()
         .filter(|it| !header.has(it.0));
@@ -73,14 +67,6 @@ pub fn repair(message: &[u8], defaults: &Defaults<'_>) -> (usize, Vec<u8>) {
         repaired.extend(b"\r\n");
     }
     (length, repaired)
-}
-
-/// True if the `h=` of a DKIM signature lists the field `name`.
-fn is_signed(header: &Header<'_>, name: &str) -> bool {
-    let tags = header.values("DKIM-Signature").flat_map(|value| value.split(|byte| *byte == b';'));
-    let lists = tags.filter_map(|tag| tag.trim_ascii().strip_prefix(b"h")?.trim_ascii().strip_prefix(b"="));
-    let mut names = lists.flat_map(|list| list.split(|byte| *byte == b':'));
-    names.any(|listed| listed.trim_ascii().eq_ignore_ascii_case(name.as_bytes()))
 }
 
 fn begins_with_field(text: &[u8]) -> bool {
@@ -178,15 +164,6 @@ mod tests {
             ("From: \"ups@a.example\"\n", "From: <ups@a.example>\n"),
             ("From: b@b.example, U <ups@a.example>\n", "From: b@b.example, U <ups@a.example>\n"),
             ("From: ups@a.example <b@b.example>\n", "From: ups@a.example <b@b.example>\n"),
-            ("From: a@a.example\nBCC : b,\n c\nResent-Bcc: d\n\nBcc: e\n", "From: a@a.example\n\nBcc: e\n"),
-            (
-                "DKIM-Signature: h=from\nBcc: b\nFrom: a@a.example\n",
-                "DKIM-Signature: h=from\nFrom: a@a.example\n",
-            ),
-            (
-                "DKIM-Signature: v=1; h=bcc:\n from\nBcc: b\nFrom: a@a.example\n",
-                "DKIM-Signature: v=1; h=bcc:\n from\nBcc: b\nFrom: a@a.example\n",
-            ),
             ("From: 27\" :) <a@a.example>\n", "From: \"27\\\" :)\" <a@a.example>\n"),
         ] {
             assert_eq!(repaired(message), expected);

@@ -14,9 +14,9 @@ use holdfast_authentication::{results, spf};
 use holdfast_base::clock;
 use holdfast_base::config::Config;
 use holdfast_base::dns::sender_records::SenderRecords;
-use holdfast_core::queue::Queue;
 use holdfast_core::queue::message::PREFIX_TAG;
 use holdfast_core::queue::settings::DmarcAction;
+use holdfast_core::queue::{Queue, drill_domain};
 use holdfast_core::smtp::reply::Reply;
 use holdfast_tenancy::domain::Owner;
 use tokio::sync::Semaphore;
@@ -32,33 +32,74 @@ pub const CHECKS_MAX: usize = 512;
 
 /// The means of the checks, which all listeners share.
 pub struct SenderChecker {
-    /// The value of `[authentication] domain`.
+    /// Our name in `Authentication-Results`: `[authentication] domain`, or else the cluster's id.
     identifier: String,
+    has_domain: bool,
+    /// The setting `[smtp] check_senders`.
+    checks_by_default: bool,
     records: SenderRecords,
     running: Arc<Semaphore>,
 }
 
 impl SenderChecker {
-    /// Returns `None` without `[authentication] domain`. `running` has [`CHECKS_MAX`] permits.
+    /// `running` has [`CHECKS_MAX`] permits.
     ///
     /// # Errors
     /// If the resolver cannot be built.
-    pub fn new(config: &Config, running: Arc<Semaphore>) -> anyhow::Result<Option<SenderChecker>> {
-        let identifier = config.authentication.domain.clone();
-        if identifier.is_empty() {
-            return Ok(None);
-        }
-        Ok(Some(SenderChecker { identifier, records: SenderRecords::new(&config.dns)?, running }))
+    pub fn new(config: &Config, running: Arc<Semaphore>) -> anyhow::Result<SenderChecker> {
+        let has_domain = !config.authentication.domain.is_empty();
+        // All nodes need one name, or a forger could send one node's field through another.
+        let identifier = if has_domain { &config.authentication.domain } else { &config.cluster.id };
+        let records = SenderRecords::new(&config.dns)?;
+        Ok(SenderChecker {
+            identifier: identifier.clone(),
+            has_domain,
+            checks_by_default: config.smtp.check_senders,
+            records,
+            running,
+        })
     }
 
-    /// Returns the value of `[authentication] domain`.
-    pub(super) fn domain(&self) -> &str {
-        &self.identifier
+    /// Returns the value of `[authentication] domain`, if it is set.
+    pub(super) fn service_domain(&self) -> Option<&str> {
+        self.has_domain.then_some(&self.identifier)
     }
 
     /// Renames the forged ones among a client's `fields`.
     pub(super) fn screen(&self, fields: &mut [u8]) {
         results::rename_forged(fields, &self.identifier);
+    }
+
+    /// Returns the action of a recipient's domain, never [`DmarcAction::Auto`].
+    pub(super) fn action_of(&self, queue: &Queue, domain: &str) -> DmarcAction {
+        let route = queue.route(domain).filter(|(name, _)| *name != "*" && !drill_domain::is_reserved(name));
+        let Some((name, route)) = route.and_then(|(name, entry)| Some((name, entry.route.as_ref()?))) else {
+            return DmarcAction::Off;
+        };
+        let is_customers = || self.has_domain && queue.records().get(Owner::key(name).as_str()).is_some();
+        match route.dmarc {
+            DmarcAction::Auto if self.checks_by_default || route.filter || is_customers() => {
+                DmarcAction::Record
+            }
+            DmarcAction::Auto => DmarcAction::Off,
+            DmarcAction::Off if route.needs_sender_checks() => DmarcAction::Record,
+            chosen => chosen,
+        }
+    }
+
+    /// Returns the action for a whole message. It is refused only if all its recipients want that.
+    pub(super) fn action_for(&self, queue: &Queue, transaction: &Transaction) -> DmarcAction {
+        let recipients = || transaction.recipients.iter().map(|to| &to.mailbox);
+        let actions = || recipients().map(|to| self.action_of(queue, to.domain()));
+        // A sender that is refused by mistake must be able to report it (RFC 5321 §4.5.1).
+        let is_complaint = recipients().all(|to| to.local().eq_ignore_ascii_case("postmaster"));
+        if !queue.tags().contains(&PREFIX_TAG) || actions().all(|it| it == DmarcAction::Off) {
+            DmarcAction::Off
+        } else if !is_complaint && actions().all(|it| it == DmarcAction::Follow) {
+            DmarcAction::Follow
+        } else {
+            DmarcAction::Record
+        }
     }
 }
 
@@ -74,36 +115,6 @@ pub(super) fn header_end(start: &[u8]) -> Result<HeaderEnd, Reply> {
         None if start.len() <= HEADER_BYTES_MAX => Ok(all(start.len())),
         // Cause: The header is too long to be checked or signed. Remedy: The sender must shorten it.
         None => Err(Reply::new(552, "5.3.4", "Error: the header is longer than 240 KiB")),
-    }
-}
-
-/// Returns the action of a recipient's domain, never [`DmarcAction::Auto`].
-pub(super) fn action_of(queue: &Queue, domain: &str) -> DmarcAction {
-    let route = queue.route(domain).filter(|(name, _)| *name != "*");
-    let Some((name, route)) = route.and_then(|(name, entry)| Some((name, entry.route.as_ref()?))) else {
-        return DmarcAction::Off;
-    };
-    match route.dmarc {
-        DmarcAction::Auto if route.filter => DmarcAction::Record,
-        DmarcAction::Off if route.needs_sender_checks() => DmarcAction::Record,
-        DmarcAction::Auto if queue.records().get(Owner::key(name).as_str()).is_some() => DmarcAction::Record,
-        DmarcAction::Auto => DmarcAction::Off,
-        chosen => chosen,
-    }
-}
-
-/// Returns the action for a whole message. It is refused only if all its recipients want that.
-pub(super) fn action_for(queue: &Queue, transaction: &Transaction) -> DmarcAction {
-    let recipients = || transaction.recipients.iter().map(|to| &to.mailbox);
-    let actions = || recipients().map(|to| action_of(queue, to.domain()));
-    // A sender that is refused by mistake must be able to report it (RFC 5321 §4.5.1).
-    let is_complaint = recipients().all(|to| to.local().eq_ignore_ascii_case("postmaster"));
-    if !queue.tags().contains(&PREFIX_TAG) || actions().all(|it| it == DmarcAction::Off) {
-        DmarcAction::Off
-    } else if !is_complaint && actions().all(|it| it == DmarcAction::Follow) {
-        DmarcAction::Follow
-    } else {
-        DmarcAction::Record
     }
 }
 
@@ -163,7 +174,11 @@ impl SenderChecks {
                 None,
             ));
         };
-        let dns = sender_checker.records.begin();
+        let records = &sender_checker.records;
+        let begin = || {
+            if follows || sender_checker.has_domain { records.begin() } else { records.begin_unless_silent() }
+        };
+        let dns = begin();
         let sender = transaction.sender.0.as_ref().map(ToString::to_string).unwrap_or_default();
         let spf = async {
             Some(
@@ -176,7 +191,7 @@ impl SenderChecks {
         let by_dkim =
             Vec::from_iter(dkim.iter().map(|it| Identifier { domain: &it.domain, verdict: it.verdict }));
         // A forger's silent zone must not use up the time for the author's policy.
-        let dmarc = dmarc::check(&sender_checker.records.begin(), &author, by_spf, &by_dkim).await;
+        let dmarc = dmarc::check(&begin(), &author, by_spf, &by_dkim).await;
         let findings = Findings { spf, dkim, dmarc };
         match findings.refusal().filter(|_| follows) {
             Some(deferral) if deferral.code() < 500 => Err((deferral, Some(findings))),

@@ -191,7 +191,9 @@ impl Files {
             let mut config = Config::load(&dir.join(format!("node-{id}.toml"))).unwrap();
             let (tls, _) = peer_tls(&config, &[]).unwrap();
             config.smtp.relay_networks = vec!["10.0.0.0/16".into()];
-            config.smtp.reverse_dns = false; // DNS is not simulated.
+            // DNS is not simulated.
+            config.smtp.reverse_dns = false;
+            config.smtp.check_senders = false;
             config.delivery.bind = vec![address(id)];
             config.delivery.retry_min = Span(Duration::from_secs(1));
             config.delivery.retry_max = Span(Duration::from_secs(8));

@@ -1,4 +1,4 @@
-//! The demonstration's log store, which runs if `age` and `zstd` are installed.
+//! The demonstration's log store, which runs if `zstd` is installed.
 #![expect(clippy::disallowed_methods, reason = "the demonstration starts processes")]
 
 use std::fs::File;
@@ -14,9 +14,9 @@ use tokio::process::{Child, Command};
 
 use super::processes::{Nodes, this_program};
 use super::scanners::command;
-use crate::pki::service_keys;
+use crate::logstore::archive_keys;
 
-pub(super) const INSTALL: &str = "sudo apt install age zstd";
+pub(super) const INSTALL: &str = "sudo apt install zstd";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running store. Its process ends with this value.
@@ -29,11 +29,11 @@ pub(super) struct LogStore {
 impl LogStore {
     /// Starts a store, and waits until it works. Returns `None` if its programs are missing.
     pub(super) async fn start(nodes: &Nodes) -> anyhow::Result<Option<LogStore>> {
-        if ["age", "age-keygen", "zstd"].iter().any(|name| command(name).is_err()) {
+        if command("zstd").is_err() {
             return Ok(None);
         }
         let dir = &nodes.dir;
-        let (identity, public_key) = service_keys::age_identity()?;
+        let (identity, public_key) = archive_keys::generate();
         let settings = format!(
             "dir = \"logs\"\nsuperuser_keys = [\"{public_key}\"]\n\n\
              [cluster]\nconfig = \"node-1.toml\"\nidentity = \"pki/operator-store.pem\"\n"

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use holdfast_base::config::Config;
+use holdfast_base::config::at_rest_key_file;
 use holdfast_base::config::installed::Port;
 use holdfast_base::tls::certificate::{Certificate, Expiry};
+use holdfast_base::tls::raw_key::has_old_rsa_key;
 use holdfast_base::tls::x509::X509;
 use holdfast_control::operations::cluster_status::PeerView;
 use holdfast_node::preflight;
@@ -16,6 +18,13 @@ pub(super) fn check(config: &Config, findings: &mut Findings) {
     match preflight::read_files(config) {
         Ok(certificates) => check_certificates(config, &certificates, findings),
         Err(why) => findings.fail(format!("{why:#}")),
+    }
+    if config.storage.key_file.as_os_str().is_empty() {
+        let file = at_rest_key_file(config.node.id);
+        findings.fail(format!(
+            "waiting mail lies unencrypted on the disk. Beside the configuration file, run `(umask 027; openssl rand \
+             -hex 32 >{file}; chown --reference=pki {file})`, keep a copy of that key, and restart the node"
+        ));
     }
     for (file, why) in stale_files(config).unwrap_or_default() {
         findings.warn(format!(
@@ -49,6 +58,15 @@ fn check_certificates(config: &Config, certificates: &[Certificate], findings: &
             (Some(why), _) => findings.warn(why),
             (None, _) => {}
         }
+    }
+    let is_weak = |it: &&Certificate| X509::read(&it.path).is_ok_and(|it| has_old_rsa_key(it.der()));
+    for Certificate { setting, path, .. } in certificates.iter().filter(is_weak) {
+        let remedy = if path.starts_with(&config.node.data_dir) {
+            "delete this file and reload, and the node orders a new one"
+        } else {
+            "get a certificate for a new key"
+        };
+        findings.warn(format!("{setting}: {} has an RSA key of under 3,072 bits; {remedy}", path.display()));
     }
     let days = certificates.iter().map(Certificate::days_left).min().unwrap_or(0);
     findings.else_ok(format!("all keys fit their certificates; the first expires in {days} days"));

@@ -112,6 +112,16 @@ pub(super) fn check(config: &Config, answers: &Answers, findings: &mut Findings)
     for (id, view, _) in answers.views() {
         view.misplaced.iter().for_each(|difference| findings.fail(format!("node {id}: {difference}")));
     }
+    let mut by_machine = BTreeMap::<&str, Vec<u64>>::new();
+    for (id, view, _) in answers.views().filter(|(_, view, _)| !view.machine.is_empty()) {
+        by_machine.entry(&view.machine).or_default().push(id);
+    }
+    for ids in by_machine.values().filter(|ids| ids.len() > 1) {
+        findings.warn(format!(
+            "nodes {} run on one machine, whose loss takes all their copies; give each its own before you relay real mail",
+            holdfast_events::trace::wording::listed(ids)
+        ));
+    }
     findings.else_ok(format!("the files of {count} running nodes agree with the cluster"));
     findings.about("settings");
     answers

@@ -64,6 +64,9 @@ impl Store {
         if let Task::Seal(customer) | Task::Destroy(customer) = &task {
             checked(customer.as_str())?;
         }
+        if let Task::Rewrap(keys) = &task {
+            keys.iter().try_for_each(|(key, _)| checked(&key.owner).map(drop))?;
+        }
         if tasks.len() >= TASKS_MAX {
             ensure!(tasks[0].2.is_some(), "it has {TASKS_MAX} open tasks; try again later");
             tasks.remove(0);

@@ -4,7 +4,8 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `settings`, `programs`, `disk` | its file; `age`, `zstd` and `rclone`; durable files |
+//! | `settings`, `programs`, `disk` | its file; `zstd` and `rclone`; durable files |
+//! | `archive_keys`, `rewrapping` | the keys of archives; wrapping them for other superusers |
 //! | `layout` | the names in its directory and in the archive |
 //! | `spool` | fetched rounds, their rows, and the split into clear files |
 //! | `compressing`, `joining` | writing many of those at once; fewer files for an archived day |
@@ -34,6 +35,7 @@
 
 mod answers;
 mod archive;
+pub mod archive_keys;
 mod changes;
 mod clickhouse;
 mod compressing;
@@ -41,7 +43,8 @@ mod disk;
 mod expiry;
 mod joining;
 mod layout;
-pub mod programs;
+pub(crate) mod programs;
+mod rewrapping;
 pub mod run;
 mod sealing;
 mod search;

@@ -1,4 +1,4 @@
-//! Runs `age`, `zstd` and `rclone`, so that the same programs open what they have written.
+//! Runs `zstd` and `rclone`, so that the same programs open what they have written.
 
 use std::io::{self, Read};
 use std::process::{Command, Stdio};
@@ -17,18 +17,18 @@ pub(super) struct Failed {
 }
 
 /// Prepares a program whose output [`run`] returns.
-pub fn command(program: &str, arguments: &[&str]) -> Command {
+pub(crate) fn command(program: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
 /// Runs a command on `input`. It succeeds only if all of that was read.
-pub fn run(command: &mut Command, mut input: impl Read + Send) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn run(command: &mut Command, mut input: impl Read + Send) -> anyhow::Result<Vec<u8>> {
     let name = command.get_program().to_string_lossy().into_owned();
-    let mut child = command.spawn().with_context(|| {
-        format!("{name} cannot be run; install it with `apt install {}`", name.trim_end_matches("-keygen"))
-    })?;
+    let mut child = command
+        .spawn()
+        .with_context(|| format!("{name} cannot be run; install it with `apt install {name}`"))?;
     let mut pipe = child.stdin.take().context("no pipe")?;
     let (output, fed) = std::thread::scope(|scope| {
         let feeder = scope.spawn(move || io::copy(&mut input, &mut pipe));
@@ -40,13 +40,7 @@ pub fn run(command: &mut Command, mut input: impl Read + Send) -> anyhow::Result
         .lines()
         .find(|line| !line.contains("NOTICE"))
         .map_or(output.status.to_string(), String::from);
-    let text =
-        format!("{name} failed: {:.COMPLAINT_CHARS_MAX$}", complaint.trim_start_matches("age: error: "));
+    let text = format!("{name} failed: {complaint:.COMPLAINT_CHARS_MAX$}");
     ensure!(output.status.success(), Failed { status: output.status.code(), text });
     Ok(fed.map(|_| output.stdout)?)
-}
-
-/// Encrypts a short text to all `recipients`, as ASCII.
-pub fn wrap(text: &[u8], recipients: &[String]) -> anyhow::Result<Vec<u8>> {
-    run(command("age", &["--armor"]).args(recipients.iter().flat_map(|key| ["-r", key.trim()])), text)
 }

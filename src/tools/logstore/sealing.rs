@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -21,10 +21,10 @@ use holdfast_events::trace::rows::figures::Figures;
 use holdfast_events::trace::rows::row::Sorted;
 use holdfast_events::trace::statement::Time;
 
+use super::archive_keys;
 use super::compressing::{are_whole, compress};
 use super::disk;
 use super::layout::{FORMAT, Manifest, Part, Sealed, Summary};
-use super::programs::{command, run, wrap};
 use super::store::{Store, now};
 
 /// Time after a day's end at which it is archived.
@@ -110,10 +110,8 @@ impl Store {
             }
         }
         let path = staging.join(&file);
-        run(
-            command("age", &["-r", self.public_key(owner, staging)?.trim()]).stdout(disk::create(&path)?),
-            Read::by_ref(&mut reader),
-        )?;
+        let public = self.public_key(owner, staging)?;
+        archive_keys::encrypt(&mut reader, &[public], disk::create(&path)?)?;
         let archive = ArchiveFile {
             file,
             bytes: path.metadata()?.len(),
@@ -143,10 +141,13 @@ impl Store {
         let [wrapped, public] = names.each_ref().map(|it| self.layout.dir.join(it));
         let is_new = self.layout.sealed(owner)?.is_empty();
         if is_new && !(public.exists() && wrapped.exists()) {
-            let secret = run(&mut command("age-keygen", &[]), io::empty())?;
+            let (secret, key) = archive_keys::generate();
             disk::remove(&public)?;
-            disk::write(&wrapped, &wrap(&secret, &self.settings.superuser_keys)?)?;
-            disk::replace(&public, &run(&mut command("age-keygen", &["-y"]), &secret[..])?)?;
+            disk::write(
+                &wrapped,
+                archive_keys::wrap(secret.as_bytes(), &self.settings.superuser_keys)?.as_bytes(),
+            )?;
+            disk::replace(&public, (key + "\n").as_bytes())?;
         }
         // Only new keys are sent, so damage here cannot spread. Links leave no second copy to overwrite.
         if is_new && !staging.join(&names[0]).exists() {

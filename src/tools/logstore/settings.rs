@@ -68,7 +68,7 @@ impl Settings {
         );
         ensure!(
             !it.superuser_keys.is_empty(),
-            "{name}: superuser_keys needs public keys. Run `age-keygen -o superuser.key` on another machine, and enter the age1... that it prints"
+            "{name}: superuser_keys needs public keys. Run `age-keygen -pq -o superuser.key` on another machine, and enter the age1... that it prints"
         );
         ensure!(DAYS.contains(&it.service_days), "{name}: service_days must be from 30 to 3653");
         ensure!(it.buffer.0 >= 1 << 20, "{name}: buffer must be at least 1MiB");

@@ -30,7 +30,7 @@ use super::compressing::compress;
 use super::layout::{FORMAT, Layout};
 use super::settings::{ClusterAccess, Settings};
 use super::spool::{Spool, State};
-use super::{disk, programs};
+use super::{archive_keys, disk};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The same while a node unpacks old activity.
@@ -133,9 +133,13 @@ pub(super) fn first_clear_day(time: Time) -> u64 {
 impl Store {
     pub(super) fn open(file: &Path, runtime: Handle) -> anyhow::Result<Store> {
         let settings = Settings::load(file)?;
-        compress(b"").and(programs::run(&mut programs::command("age-keygen", &[]), &b""[..]))?;
-        programs::wrap(b"", &settings.superuser_keys)
-            .context("superuser_keys takes the public keys that age-keygen prints")?;
+        compress(b"")?;
+        archive_keys::wrap(b"", &settings.superuser_keys).context("superuser_keys")?;
+        if !settings.superuser_keys.iter().all(|it| archive_keys::is_post_quantum(it)) {
+            tracing::warn!(
+                "superuser_keys are not post-quantum; replace them, and run `holdfast logs rewrap`"
+            );
+        }
         let archive = Archive::open(&settings.archive)?;
         let (names, clusters): (Vec<_>, Vec<_>) = [&settings.cluster]
             .into_iter()

@@ -216,6 +216,12 @@ impl Store {
                 );
                 json!(Inventory { archives, key })
             }
+            Task::Keys(after) => json!(self.keys_after(after)?),
+            Task::Rewrap(keys) => {
+                // An outbox may have a new owner's key in its first wrapping.
+                self.publish(|it| self.delete(it))?;
+                json!(self.replace_keys(keys).map(|()| true)?)
+            }
             Task::Destroy(customer) => {
                 self.expire()?;
                 let is_gone = self.spool.live().state.destroyed.contains(customer.as_str())

@@ -2,12 +2,12 @@
 //!
 //! | bundle | files |
 //! | --- | --- |
-//! | a node's | `node-N.toml`, `pki/ca.crt`, `pki/node-N.crt`, `pki/node-N.key`; the files of `init --domain` that it names |
-//! | an operator's | one `node-N.toml`, `pki/ca.crt`, `pki/operator.pem` |
+//! | a node's | `node-N.toml`, `pki/ca.crt`, `pki/node-N.crt`, `pki/node-N.key`, its at-rest key; the files of `init --domain` that it names |
+//! | an operator's | one `node-N.toml`, `pki/ca.crt`, `pki/operator.pem`; from `init`, also `backup.key` |
 //!
-//! The archive of `node new` lacks `users`, `credentials`, `[authentication] key_file` and the
-//! at-rest key, because nodes never send keys or passwords over the admin port. After
-//! `init --domain` it has both keys. `node new` keeps a copy of the new configuration file on the
+//! The archive of `node new` lacks `users`, `credentials` and any key file with
+//! another name than `init` gives it, because nodes never send keys or passwords over the admin port.
+//! `node new` keeps a copy of the new configuration file on the
 //! operator's machine, from which `pki rotate-ca` later makes the node's bundle.
 #![expect(clippy::disallowed_methods, reason = "this is the edge that reads and writes bundles")]
 
@@ -19,6 +19,8 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use holdfast_base::clock;
+use holdfast_base::config::Config;
+pub use holdfast_base::config::at_rest_key_file;
 use holdfast_base::tls::pem_file;
 
 use super::service_keys;
@@ -28,6 +30,7 @@ pub const NODE_FILE: &str = "node.toml";
 pub const OPERATOR_FILE: &str = "pki/operator.pem";
 pub const WRAPPING_KEY_FILE: &str = "pki/dkim-wrap.key";
 pub const FIRST_DKIM_KEY_FILE: &str = "pki/dkim-first.key";
+pub const BACKUP_KEY_FILE: &str = "backup.key";
 pub const ACME_CA_FILE: &str = "pki/acme-ca.crt";
 /// The files of `init --domain` that all nodes share.
 const SHARED_FILES: [&str; 3] = [WRAPPING_KEY_FILE, FIRST_DKIM_KEY_FILE, ACME_CA_FILE];
@@ -62,33 +65,32 @@ pub(super) fn replace(path: &Path, files: &[File]) -> std::io::Result<()> {
     fs::rename(partial, path)
 }
 
-/// Returns the name that `init --domain` gives the at-rest key of node `id`.
-pub fn at_rest_key_file(id: u64) -> String {
-    format!("pki/at-rest-node-{id}.key")
-}
-
 /// True for a file of `init --domain` in the bundle of node `id`. Its operator may have added keys to it since.
 pub fn is_service_file(name: &str, id: u64) -> bool {
-    SHARED_FILES.contains(&name) || name == at_rest_key_file(id)
+    SHARED_FILES.contains(&name) || name == BACKUP_KEY_FILE || name == at_rest_key_file(id)
 }
 
-/// Returns the files of `init --domain` that the `node_file` of node `id` names.
+/// Returns the keys of `init` that the `node_file` of node `id` uses.
 ///
 /// They come from the authority's directory `pki`. An at-rest key that is not there comes from the node's
-/// `old` bundle, or else is a new one.
+/// `old` bundle. A node without one is new, and gets a new key.
 pub fn service_files(
     pki: &Path,
     (id, node_file): (u64, &str),
-    old: &BTreeMap<String, String>,
+    old: Option<&BTreeMap<String, String>>,
 ) -> anyhow::Result<Vec<File>> {
     let mut files = Vec::new();
     let at_rest = at_rest_key_file(id);
+    let has_own_key = !toml::from_str::<Config>(node_file)?.storage.key_file.as_os_str().is_empty();
     for name in SHARED_FILES.into_iter().chain([&*at_rest]) {
-        if !node_file.contains(&format!("\"{name}\"")) {
+        if !node_file.contains(&format!("\"{name}\"")) && (name != at_rest || has_own_key) {
             continue;
         }
         let text = match pem_file::read_optional(&pki.join(name.trim_start_matches("pki/")))? {
-            None if name == at_rest => Some(old.get(name).cloned().map_or_else(service_keys::keyring, Ok)?),
+            None if name == at_rest => match old {
+                Some(old) => old.get(name).cloned(),
+                None => Some(service_keys::keyring()?),
+            },
             text => text,
         };
         files.extend(text.map(|text| (name.into(), text, if is_secret(name) { 0o600 } else { 0o644 })));
@@ -114,6 +116,7 @@ pub fn read(bundle: &Path) -> anyhow::Result<BTreeMap<String, String>> {
         let path = entry.path()?.to_string_lossy().trim_start_matches("./").to_owned();
         let name = match path.strip_prefix("pki/") {
             Some(name) => (is_plain(name) && !name.is_empty()).then(|| path.clone()),
+            None if path == BACKUP_KEY_FILE => Some(path.clone()),
             None => (is_plain(&path) && path.ends_with(".toml")).then(|| NODE_FILE.into()),
         };
         let name = name.filter(|_| entry.header().entry_type().is_file());

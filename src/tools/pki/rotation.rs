@@ -79,6 +79,9 @@ pub fn rotate(directory: &Directory, options: Options, progress: Progress<'_>) -
     let file = directory.path.join(NEXT_FILE);
     let is_resumed = file.try_exists()?;
     if !is_resumed {
+        let text = "applications that trust ca.crt for SMTP are cut off at step 4, unless they get the new ca.crt \
+                    first. Use --pause for that; if you have not, press Ctrl-C, and run this again with it";
+        progress(Event::Note { text: text.into() });
         pem_file::replace(&file, &begin(directory, options, progress)?, 0o600)?;
     }
     let rotation = Rotation::read(directory, &file, options.terms, progress)?;

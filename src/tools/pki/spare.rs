@@ -137,7 +137,7 @@ impl Spares<'_> {
     ) {
         let written = pem_file::read(&self.pki.join("ca.crt")).and_then(|authorities| {
             if let Some(id) = node {
-                files.extend(bundle::service_files(self.pki, (id, &node_file.1), old)?);
+                files.extend(bundle::service_files(self.pki, (id, &node_file.1), Some(old))?);
             }
             files.extend([(node_file.0, node_file.1, 0o644), ("pki/ca.crt".into(), authorities, 0o644)]);
             bundle::replace(path, &files).with_context(|| format!("writing {}", path.display()))

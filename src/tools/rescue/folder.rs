@@ -19,7 +19,7 @@
 //! | `recipients` | those that still need the message |
 //! | `settled_recipients` | those that must not get it again |
 //! | `ret`, `envid`, `smtputf8`, `eight_bit`, `requiretls` | parameters for MAIL |
-//! | `outbound_tls` | it must not be sent in plaintext |
+//! | `outbound_tls`, `verified_tls` | it must not be sent in plaintext; nor to a host without a valid certificate |
 //! | `confidential` | a bounce or DSN must not include its content |
 //! | `index`, `committed` | its log entry, and whether that is known to be committed |
 //! | `copy_of` | for a copy, the cluster that accepted it, which may have delivered it since |
@@ -40,7 +40,9 @@ use holdfast_cluster::{Bytes, ReadError};
 use holdfast_core::queue::Message;
 use holdfast_core::queue::content::Content;
 use holdfast_core::queue::message::RecipientState;
+use holdfast_core::queue::tables::routes::TlsPolicy;
 use holdfast_node::stopped_log::survivor::Survivor;
+use holdfast_relay::deliver::host::next_hop::tls_needed;
 use serde_json::{Value, json};
 
 /// The subfolder for quarantined mail, which nobody should send on unseen.
@@ -191,6 +193,7 @@ impl<'a> Folder<'a> {
                 "notify": dsn.notify.map(|notify| notify.to_string()), "orcpt": dsn.orcpt,
             }));
         }
+        let needs = recipients.iter().filter_map(|it| tls_needed(&self.survivor.queue, envelope, *it));
         let arrival = DateTime::from_timestamp(envelope.arrival_unix_s as i64, 0).unwrap_or_default();
         let mut object = json!({
             "id": message.id.to_string(), "sender": envelope.sender.to_string(),
@@ -201,7 +204,8 @@ impl<'a> Folder<'a> {
             "eight_bit": envelope.eight_bit, "smtputf8": smtputf8, "confidential": envelope.confidential,
             "ret": extensions.dsn.ret.map(|ret| ret.to_string()), "envid": extensions.dsn.envid,
             "requiretls": extensions.tls.is_required(),
-            "outbound_tls": extensions.tls.forbids_plaintext(),
+            "outbound_tls": needs.clone().next().is_some(),
+            "verified_tls": needs.clone().any(|it| it == TlsPolicy::Verify),
         });
         self.survivor.copy_of(message).into_iter().for_each(|home| object["copy_of"] = home.into());
         object

@@ -1,7 +1,7 @@
 //! Hands exported messages to one SMTP relay, and records each hand-off in the journal.
 //!
 //! Nothing bounces here. A recipient that the relay does not take is reported, and tried again by
-//! the next run. A message never goes with less TLS than it asks for.
+//! the next run. A message never goes with less TLS than its sender, its route or a partner demands.
 //!
 //! Mail that needs SMTPUTF8, REQUIRETLS or TLS is sent only if the relay supports that. DSN options
 //! are passed on if it offers DSN; otherwise they are dropped and counted. Quarantined mail and a
@@ -16,8 +16,7 @@ use anyhow::{Context, bail};
 use holdfast_base::config::EightBit;
 use holdfast_base::tls::certificate;
 use holdfast_core::queue::content::Content;
-use holdfast_core::queue::message::TlsRequest;
-use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
+use holdfast_core::queue::tables::routes::{Protocol, TlsMin, TlsPolicy};
 use holdfast_core::queue::{Message, drill_domain};
 use holdfast_core::smtp::data::Encoder;
 use holdfast_core::smtp::reply::ReceivedReply;
@@ -26,6 +25,7 @@ use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, D
 use holdfast_relay::deliver::client::credentials::HostCredentials;
 use holdfast_relay::deliver::client::envelope::{EnvelopeCommands, envelope_commands};
 use holdfast_relay::deliver::host::candidate::Host;
+use holdfast_relay::deliver::host::next_hop::tls_needed;
 use holdfast_relay::deliver::tls::client::{CertificateCheck, ClientTls};
 use holdfast_relay::deliver::tls::requirement::TlsRequirement;
 use serde::Serialize;
@@ -144,6 +144,7 @@ impl<'a> Relay<'a> {
             applied: None,
             must_require_tls: false,
             seems_own: false,
+            has_done_tls: false,
         });
         let mut hosts = Vec::from_iter(hosts);
         hosts.sort_by_key(|host| host.address.is_ipv6());
@@ -242,9 +243,14 @@ impl Transaction {
         message: &Message,
         recipients: &[u16],
     ) -> Result<String, Failure> {
-        check_tls(connection, message)?;
+        let lack =
+            |number: &u16| Some((*number, lacking_tls(connection, survivor, message, *number)?.into()));
+        self.refused.extend(recipients.iter().filter_map(lack));
+        let allowed =
+            recipients.iter().copied().filter(|it| self.refused.iter().all(|(other, _)| it != other));
+        let allowed = Vec::from_iter(allowed);
         let EnvelopeCommands { mail, rcpt, impossible } =
-            envelope_commands(message, recipients, &connection.offered, EightBit::Send, EightBit::Send);
+            envelope_commands(message, &allowed, &connection.offered, EightBit::Send, EightBit::Send);
         for (number, missing) in impossible {
             self.refused
                 .push((number, format!("it needs {}, which the relay does not offer", missing.keyword)));
@@ -286,20 +292,28 @@ impl Transaction {
     }
 }
 
-/// Checks the session against the message's own TLS requirement (RFC 8689 §4.2.1).
-fn check_tls(connection: &Connection, message: &Message) -> Result<(), Failure> {
+/// Says what the session lacks of the TLS that a recipient's sender, route or partner demands.
+fn lacking_tls(
+    connection: &Connection,
+    survivor: &Survivor,
+    message: &Message,
+    number: u16,
+) -> Option<&'static str> {
     let is_verified =
         matches!(connection.host.tls_requirement, TlsRequirement::Always(CertificateCheck::WebPki(_)));
-    let lacks = match message.envelope.tls_request() {
-        TlsRequest::Required if !is_verified => "it was sent with REQUIRETLS; use --tls verify",
-        TlsRequest::Required if !connection.offered.require_tls => {
+    // RFC 8689 §4.2.1
+    let is_required = message.envelope.tls_request().is_required();
+    Some(match tls_needed(&survivor.queue, &message.envelope, number) {
+        _ if is_required && !is_verified => "it was sent with REQUIRETLS; use --tls verify",
+        _ if is_required && !connection.offered.require_tls => {
             "it needs REQUIRETLS, which the relay does not offer"
         }
-        TlsRequest::Partner if !is_verified => "it goes to a TLS partner; use --tls verify",
-        TlsRequest::Encrypted if connection.tls.is_none() => "it needs TLS, and this session has none",
-        _ => return Ok(()),
-    };
-    Err(Failure::Refused(lacks.into()))
+        Some(TlsPolicy::Verify) if !is_verified => {
+            "its route or a TLS partner needs a verified host; use --tls verify"
+        }
+        Some(_) if connection.tls.is_none() => "it needs TLS, and this session has none",
+        _ => return None,
+    })
 }
 
 async fn command(connection: &mut Connection, line: &str) -> Result<ReceivedReply, Failure> {

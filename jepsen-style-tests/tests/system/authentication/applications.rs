@@ -96,14 +96,14 @@ fn only_the_mail_of_clients_that_may_relay_is_signed_and_never_leaves_unsigned()
 }
 
 #[test]
-fn submission_removes_bcc_and_reports_a_delay_and_is_off_by_default() {
+fn clients_lose_bcc_and_only_submission_reports_a_delay() {
     let server = Customer::start();
     let nodes = start(&ZoneServer::start(), &server, |id| if id == 2 { "" } else { "submission = true\n" });
     let message = format!("Bcc: pat@private.example\r\n{}", letter(ANN));
     assert!(!relayed(&nodes, 1, &server, &message).contains("pat@"));
-    for unchanged_by in [2, 3] {
-        assert!(relayed(&nodes, unchanged_by, &server, &message).ends_with(&message));
-    }
+    let by_default = relayed(&nodes, 2, &server, &message);
+    assert!(by_default.ends_with(&letter(ANN)) && !by_default.contains("pat@"));
+    assert!(relayed(&nodes, 3, &server, &message).ends_with(&message), "a stranger's mail is unchanged");
 
     nodes.route("down.example", NOWHERE);
     for (id, sender, notify) in

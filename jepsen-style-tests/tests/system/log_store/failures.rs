@@ -18,7 +18,7 @@ fn a_missing_key_or_program_stops_the_start_with_the_remedy() {
     let nodes = Nodes::prepare(|_, text| text);
     let Some(store) = LogStore::prepare("vault", &[&nodes], "") else { return };
     for (edit, remedy) in [
-        ("/^superuser/d", "age-keygen -o superuser.key"),
+        ("/^superuser/d", "age-keygen -pq -o superuser.key"),
         ("s/\"age1/\"age1x/", "takes the public keys"),
         ("s/operator-vault/operator/", "--role logs"),
         ("1i archive = \".\"", "a directory of its own"),

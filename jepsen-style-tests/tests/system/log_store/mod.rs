@@ -8,6 +8,7 @@ mod large;
 mod marks;
 mod periods;
 mod restore;
+mod rewrap;
 mod statements;
 
 pub(crate) use crate::common::log_store::*;

@@ -31,7 +31,7 @@ impl Drop for Demo {
 
 #[test]
 fn the_demo_leaves_a_panel_to_click_through_until_ctrl_c() {
-    if let Some(scanners) = programs(&["age", "age-keygen", "zstd"]).and_then(|_| program_folder()) {
+    if let Some(scanners) = programs(&["zstd"]).and_then(|_| program_folder()) {
         visit(Some(scanners));
     }
 }

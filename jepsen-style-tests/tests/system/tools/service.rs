@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
-use jepsen_style_tests::run::log_store::shell;
+use jepsen_style_tests::run::log_store::{age, shell};
 use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{programs, wait_for};
@@ -27,7 +27,7 @@ fn records(zone: &str) -> BTreeMap<(String, String), Vec<String>> {
 
 #[test]
 fn the_service_works_once_its_records_are_published_and_doctor_names_each_missing_one() {
-    if programs(&["age", "age-keygen", "zstd", "ip", "tar"]).is_none() || !network::is_own() {
+    if age().and(programs(&["zstd", "ip", "tar"])).is_none() || !network::is_own() {
         return;
     }
     let dns = ZoneServer::start();

@@ -333,16 +333,43 @@ pub fn answer(request: &str, text: impl FnOnce() -> String) -> String {
         _ => Response::line("404 Not Found", "there is /metrics, and nothing else"),
     })
 }
-/// Leaves out the series that name a domain or a route's hosts.
+
+/// Merges the series that differ in a domain or a route's hosts into the highest, which names neither.
 pub(super) fn without_domains(text: &str) -> String {
-    text.split_inclusive('\n')
-        .filter(|line| !line.contains("domain=\"") && !line.contains("hosts=\""))
-        .collect()
+    let mut lines = Vec::<(String, &str)>::new();
+    let mut merged = BTreeMap::new();
+    for line in text.lines() {
+        let unnamed =
+            [("domain=\"", "a domain"), ("hosts=\"", "a route")].into_iter().find_map(|(label, words)| {
+                let (before, rest) = line.split_once(label)?;
+                let (labels, value) = rest.split_once('"')?.1.rsplit_once(' ')?;
+                Some((format!("{before}{label}{words}\"{labels} "), value))
+            });
+        let Some((series, value)) = unnamed else {
+            lines.push((line.into(), ""));
+            continue;
+        };
+        let at = *merged.entry(series.clone()).or_insert(lines.len());
+        match lines.get_mut(at) {
+            Some((_, highest)) if value.parse::<f64>().ok() > highest.parse().ok() => *highest = value,
+            Some(_) => {}
+            None => lines.push((series, value)),
+        }
+    }
+    String::from_iter(lines.iter().flat_map(|(series, value)| [series, *value, "\n"]))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_monitor_gets_the_worst_domain_without_its_name() {
+        let named = "# HELP d x\nd{domain=\"a.example\"} 9\nd{domain=\"b.example\"} 10\nd{domain=\"c.example\"} 2\n\
+                     r{hosts=\"mx.example:25\",status=\"4.4.1\"} 1\nq 3\n";
+        let unnamed = "# HELP d x\nd{domain=\"a domain\"} 10\nr{hosts=\"a route\",status=\"4.4.1\"} 1\nq 3\n";
+        assert_eq!(without_domains(named), unnamed);
+    }
 
     #[test]
     fn the_text_is_what_prometheus_reads() {

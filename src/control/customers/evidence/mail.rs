@@ -6,7 +6,9 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_base::machine;
 use holdfast_base::tls::certificate;
+use holdfast_core::queue::drill_domain;
 use holdfast_core::queue::tables::routes::TlsPolicy;
 use holdfast_core::text::{duration_in_words, thousands};
 use holdfast_events::trace::evidence::document::Mark::{Configured, Measured, NoData};
@@ -30,7 +32,13 @@ impl Facts<'_> {
                     .filter(|it| it.proven_at.is_some())
                     .map(|it| it.name)
                     .collect(),
-                None => Vec::from_iter(view.queue().routes().keys().cloned()),
+                None => view
+                    .queue()
+                    .routes()
+                    .keys()
+                    .filter(|it| !drill_domain::is_reserved(it))
+                    .cloned()
+                    .collect(),
             })
         })
     }
@@ -111,7 +119,10 @@ impl Facts<'_> {
             });
         }
         it.list("TLS sessions", &["Hop", "Trust, protocol and cipher", "Count"], sessions);
-        it.list("Hops in the clear", &["Time", "Queue id", "Hop"], self.figures.cleartext.clone());
+        let mut cleartext = self.figures.cleartext.clone();
+        // The archived figures of 1.0.0 name no domain.
+        cleartext.rows.iter_mut().for_each(|cells| cells.resize(4, String::new()));
+        it.list("Hops in the clear", &["Time", "Queue id", "Hop", "Domain"], cleartext);
         it.list(
             "Domains",
             &[
@@ -133,17 +144,24 @@ impl Facts<'_> {
     pub(super) fn copies(&self) -> Section {
         let mut it = Section::new("Where did copies lie?", "HIPAA 164.308(a)(7)");
         let [mut places, mut nodes] = <[Cases; 2]>::default();
-        let [mut all, mut apart, mut kept, mut alone] = [0; 4];
+        let [mut all, mut apart, mut together, mut kept, mut alone] = [0; 5];
         for (name, figures) in &self.by_cluster {
             for (key, count) in &figures.placements {
                 let mut parts = key.split('\t');
                 let [ids, power, network, keeper] = [(); 4].map(|()| parts.next().unwrap_or_default());
                 all += count;
+                let members = self.censuses.get(name).into_iter().flatten().flat_map(|it| &it.nodes);
+                let machine_of = |id: &str| {
+                    Some(members.clone().find(|it| it.0.to_string() == id)?.2.as_ref()?.machine.as_str())
+                };
+                let is_one_machine = machine::is_one(ids.split('+').map(machine_of));
+                together += count * u64::from(is_one_machine);
                 apart += count
                     * u64::from(
-                        [power, network]
-                            .iter()
-                            .all(|labels| BTreeSet::from_iter(labels.split('+')).len() > 1),
+                        !is_one_machine
+                            && [power, network]
+                                .iter()
+                                .all(|labels| BTreeSet::from_iter(labels.split('+')).len() > 1),
                     );
                 let keeper = match keeper {
                     "" | "none" => "none",
@@ -157,6 +175,7 @@ impl Facts<'_> {
         let of_all = |count| format!("{} of {}", thousands(count), number(all, "message|messages"));
         match all {
             0 => it.answer("Two machines", NoData, NO_MAIL),
+            _ if together > 0 => it.answer("Two machines", Measured.if_met(false), format!("{} lay on nodes that run on one machine, whatever their labels say.", of_all(together))),
             _ => it.answer("Two machines", Measured.if_met(apart == all), format!("Before the sender was answered, {} lay on disk on machines with different labels for power and for network. The operator sets those labels.", of_all(apart))),
         }
         if self.censuses.len() > 1 && all > 0 {

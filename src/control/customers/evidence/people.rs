@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::tables::mailboxes::MailboxList;
 use holdfast_events::trace::evidence::document::Mark::{Configured, Measured, NoData, NotMet, Stated};
 use holdfast_events::trace::evidence::document::Section;
@@ -11,6 +12,7 @@ use holdfast_tenancy::activity::{self, Activity, ActivityKind, RETENTION_DAYS};
 use holdfast_tenancy::api_key::ApiKey;
 use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::domain::Owner;
 use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::mailbox_user::MailboxUser;
 use holdfast_tenancy::person::Person;
@@ -62,6 +64,11 @@ impl Facts<'_> {
     }
 
     fn redirection(&self, it: &mut Section) {
+        let operations = &self.service.operations;
+        let has_panel = operations.facts.get().config.as_ref().is_some_and(|it| it.panel.listen.is_some());
+        if !has_panel && self.customer.is_none() && !Owner::exists(&lock(&operations.queue)) {
+            return;
+        }
         let (mark, nodes) = self
             .of_all_nodes(|it| it.settings.lines().any(|line| line == "panel.routing_needs_consent = true"));
         it.answer("Redirection by staff", mark, format!("{nodes} need the customer's consent before staff change where its mail goes, and a TXT record before they assign a domain. At any other node a superuser can get new and waiting mail in that way, and the activity shows it."));

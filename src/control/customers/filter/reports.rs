@@ -3,7 +3,7 @@
 //! The node that takes a report writes `LABEL/customer-ID/DOMAIN/HASH.eml` in `[filter] corpus`.
 //! Each node overwrites and deletes the files of a domain whose consent has ended.
 //!
-//! It keeps up to 64 MiB for each domain and label. The files are neither encrypted nor replicated.
+//! It keeps up to 64 MiB for each domain and label. The files are sealed with its at-rest key, and not replicated.
 #![expect(clippy::disallowed_methods, reason = "writes the directory that the operator named")]
 
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -16,6 +16,8 @@ use std::time::Duration;
 use holdfast_base::background::BackgroundJob;
 use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_filter::reading;
+use holdfast_filter::sealed;
+use holdfast_storage::encryption::Keyring;
 use holdfast_tenancy::filter::settings::DomainFilter;
 use holdfast_tenancy::{Permission, ServiceError, ServiceResult, View, secret};
 use schemars::JsonSchema;
@@ -58,14 +60,20 @@ fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-fn write(folder: &Path, message: &[u8]) -> io::Result<()> {
+fn write(folder: &Path, keys: &Keyring, message: &[u8]) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let sizes = entries(folder).map(|file| file.metadata().map_or(0, |it| it.len()).max(FILE_BYTES_MIN));
     if sizes.sum::<u64>() + message.len() as u64 > FOLDER_BYTES_MAX {
         return Err(io::Error::other("the domain's part of the corpus is full"));
     }
     let path = folder.join(format!("{}.eml", &secret::hash(&String::from_utf8_lossy(message))[..32]));
-    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all(message)
+    OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(path)?
+        .write_all(&sealed::seal(keys, message))
 }
 
 /// Lists the folders of reports, each with its owner. Folders that name no customer are the operator's own.
@@ -114,9 +122,12 @@ impl Service {
         let customer =
             self.filter_section().corpus.join(label.folder()).join(format!("customer-{}", owner.customer));
         let folder = customer.join(&owner.domain);
-        let written =
-            tokio::time::timeout(WRITE_TIMEOUT, holdfast_cluster::blocking(move || write(&folder, &message)))
-                .await;
+        let keys = self.operations.handles.scanners.keys.get();
+        let written = tokio::time::timeout(
+            WRITE_TIMEOUT,
+            holdfast_cluster::blocking(move || write(&folder, &keys, &message)),
+        )
+        .await;
         let written = written.map_err(io::Error::from).flatten().flatten();
         written.inspect_err(|why| tracing::warn!("a report is not in [filter] corpus: {why}")).is_ok()
     }

@@ -51,6 +51,30 @@ pub enum Task {
     Destroy(CustomerId),
     /// Gives the [`Changes`] from this time on.
     Changes(Time),
+    /// Gives the [`OwnerKeys`] that follow this owner.
+    Keys(String),
+    /// Replaces keys, each with the SHA-256 of its former wrapped form. Gives true.
+    Rewrap(Vec<(OwnerKey, String)>),
+}
+
+/// The key of an owner's archives.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnerKey {
+    /// The customer's id, or the service.
+    pub owner: String,
+    /// All its private keys, encrypted to the superusers.
+    pub wrapped: String,
+    /// The public key for new archives.
+    pub public: String,
+}
+
+/// A page of a store's keys.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OwnerKeys {
+    /// The keys, by owner. Empty at the end.
+    pub keys: Vec<OwnerKey>,
+    /// The setting of that name.
+    pub superuser_keys: Vec<String>,
 }
 
 /// What operators and customers have changed, by the audit log and the activity.

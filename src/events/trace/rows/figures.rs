@@ -1,10 +1,12 @@
-//! Pure. The measurements for an auditor. They name queue ids and operators, and no address.
+//! Pure. The measurements for an auditor. They name queue ids, domains and operators, and no address.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::mail_event::{MailEvent, Status};
+use holdfast_core::queue::drill_domain;
+
+use crate::mail_event::{Address, MailEvent, Status};
 use crate::trace::look::Look;
 use crate::trace::statement::Time;
 
@@ -57,7 +59,7 @@ pub struct Figures {
     pub tls_in: Counts,
     /// Delivered recipients, by trust, protocol and cipher.
     pub tls_out: Counts,
-    /// Time, queue id and direction of hops without TLS.
+    /// Time, queue id, direction and the other side's domain of hops without TLS.
     pub cleartext: Cases,
     /// Accepted messages, by nodes, power, networks and keeper, which tabs separate.
     pub placements: Counts,
@@ -107,19 +109,24 @@ impl Figures {
         event: &MailEvent<'_>,
         Setting { time, node, tls, is_from_panel, erasure_ms }: Setting<'_>,
     ) {
+        let is_of_drill = |to: &Address<'_>| to.domain.is_some_and(drill_domain::is_reserved);
         match event {
+            // Their text is made up, and never leaves the operator's machines.
+            _ if !event.recipients().is_empty() && event.recipients().iter().all(is_of_drill) => {}
             MailEvent::Envelope { id, greeting: Some(greeting), .. } => {
                 count(&mut self.tls_in, greeting.tls.unwrap_or(NO_TLS), 1);
                 if greeting.tls.is_none() {
-                    self.cleartext.add(&[&time, id, &"received"]);
+                    let from =
+                        greeting.author.and_then(|it| Address::from(it).domain).unwrap_or(greeting.helo);
+                    self.cleartext.add(&[&time, id, &"received", &from]);
                 }
             }
-            MailEvent::Attempt { id, status, delays, .. } => {
+            MailEvent::Attempt { id, recipient, status, delays, .. } => {
                 self.longest_wait_s = self.longest_wait_s.max(delays.total_s.ceil() as u64);
                 if *status == Status::Sent {
                     count(&mut self.tls_out, tls.unwrap_or(UNKNOWN_TLS), 1);
                     if tls == Some(NO_TLS) {
-                        self.cleartext.add(&[&time, id, &"delivered"]);
+                        self.cleartext.add(&[&time, id, &"delivered", &recipient.domain.unwrap_or_default()]);
                     }
                 }
             }

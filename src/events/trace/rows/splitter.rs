@@ -52,16 +52,22 @@ struct Open {
 }
 
 impl Open {
-    fn unerased(&self) -> Vec<u64> {
-        self.erased_ms.iter().filter(|it| it.1.is_none()).map(|it| it.0).collect()
+    /// Lists the members without an erasure, apart from those that came after the settlement.
+    fn unerased(&self, newcomers: &Newcomers) -> Vec<u64> {
+        let came_later = |node| newcomers.get(node).is_some_and(|first| Some(*first) > self.settled_ms);
+        self.erased_ms.iter().filter(|it| it.1.is_none() && !came_later(&it.0)).map(|it| it.0).collect()
     }
 
-    fn add_if_unconfirmed(&self, id: &str, figures: &mut Figures) {
-        if let Some(ms) = self.settled_ms.filter(|_| !self.shares.is_empty() && !self.unerased().is_empty()) {
-            figures.unconfirmed.add(&[&Time(ms), &id, &wording::nodes(&self.unerased())]);
+    fn add_if_unconfirmed(&self, id: &str, newcomers: &Newcomers, figures: &mut Figures) {
+        let nodes = self.unerased(newcomers);
+        if let Some(ms) = self.settled_ms.filter(|_| !self.shares.is_empty() && !nodes.is_empty()) {
+            figures.unconfirmed.add(&[&Time(ms), &id, &wording::nodes(&nodes)]);
         }
     }
 }
+
+/// The nodes whose journal is known from its first file on, each with the time at which that began.
+type Newcomers = BTreeMap<u64, u64>;
 
 /// All that later rounds depend on.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -81,6 +87,8 @@ pub struct Splitter {
     expired_before: Option<Time>,
     /// The nodes whose leaving is among the gaps.
     departed: BTreeSet<u64>,
+    #[serde(default)]
+    newcomers: Newcomers,
     messages: BTreeMap<String, Open>,
     /// Node, place and text of records whose owners may not all be known.
     waiting: Vec<(u64, String, String)>,
@@ -127,6 +135,9 @@ impl Splitter {
                 self.expired_before = self.expired_before.max((number > 1).then_some(Time(begun)));
                 Time(begun)
             });
+            if number == 1 {
+                self.newcomers.entry(frame.node).or_insert(begun);
+            }
             Record::all(&frame.records)
                 .for_each(|(record, _)| self.learn(&record, frame.node, &round.members));
         }
@@ -337,13 +348,13 @@ impl Splitter {
         self.messages.retain(|id, open| {
             let silent_days = self.until.day().saturating_sub(open.last_day);
             let Some(settled) = open.settled_ms.map(Time) else { return silent_days <= OPEN_DAYS.1 };
-            let is_open = !open.unerased().is_empty() && silent_days <= OPEN_DAYS.0;
+            let is_open = !open.unerased(&self.newcomers).is_empty() && silent_days <= OPEN_DAYS.0;
             if is_open || self.until.0 < settled.0 + WAIT_MS || waited_for.contains(&**id) {
                 return true;
             }
-            if !open.unerased().is_empty() {
+            if !open.unerased(&self.newcomers).is_empty() {
                 for owner in BTreeSet::from_iter(open.shares.iter().map(|it| &*it.0).chain([SERVICE])) {
-                    open.add_if_unconfirmed(id, &mut out.day(owner, settled).figures);
+                    open.add_if_unconfirmed(id, &self.newcomers, &mut out.day(owner, settled).figures);
                 }
             }
             false
@@ -357,7 +368,7 @@ impl Splitter {
             if open.settled_ms.is_some_and(is_due)
                 && (owner == SERVICE || open.shares.iter().any(|it| it.0 == owner))
             {
-                open.add_if_unconfirmed(id, figures);
+                open.add_if_unconfirmed(id, &self.newcomers, figures);
             }
         }
     }

@@ -41,6 +41,9 @@ pub struct Host {
     pub must_require_tls: bool,
     /// True for an MX with a name or address of this cluster. Only its greeting can disprove that.
     pub seems_own: bool,
+    /// True for a route's host that has done TLS before, and so gets no plaintext unless the route says so.
+    #[serde(skip)]
+    pub has_done_tls: bool,
 }
 
 /// The reason that no host is usable.

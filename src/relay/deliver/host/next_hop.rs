@@ -26,7 +26,7 @@ use holdfast_core::text::hex;
 use holdfast_tenancy::domain::Owner;
 use holdfast_tenancy::notices::postmaster;
 use holdfast_tenancy::sending::srs;
-use holdfast_tenancy::{suspension, tls_partner};
+use holdfast_tenancy::{suspension, tls_memory, tls_partner};
 use serde::{Deserialize, Serialize};
 
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
@@ -175,15 +175,31 @@ pub fn outgoing_hop(queue: &Queue, domain: &str, tls_request: TlsRequest) -> Opt
     Some(target)
 }
 
+fn tls_request_of(queue: &Queue, envelope: &Envelope, recipient: &Recipient) -> TlsRequest {
+    let is_for_partner = recipient.relay_allowed
+        && tls_partner::of_outgoing(queue, envelope, recipient.address.domain()).is_some();
+    match envelope.tls_request() {
+        own if own.is_required() || !is_for_partner => own,
+        _ => TlsRequest::Partner,
+    }
+}
+
+/// Returns the TLS that a recipient needs even away from its route: `require`, `verify` or neither.
+pub fn tls_needed(queue: &Queue, envelope: &Envelope, number: u16) -> Option<TlsPolicy> {
+    let recipient = &envelope.recipients[usize::from(number)];
+    let name = if envelope.outgoing().is_some() { "*" } else { recipient.address.domain() };
+    match (tls_memory::mandatory_policy(queue, name), tls_request_of(queue, envelope, recipient)) {
+        (Some(TlsPolicy::Verify | TlsPolicy::Dane), _)
+        | (_, TlsRequest::Partner | TlsRequest::Required | TlsRequest::Strict) => Some(TlsPolicy::Verify),
+        (Some(_), _) | (_, TlsRequest::Encrypted) => Some(TlsPolicy::Require),
+        (None, TlsRequest::None | TlsRequest::Waived) => None,
+    }
+}
+
 /// Returns a recipient's next hop as far as routes decide it.
 fn routed_hop(queue: &Queue, envelope: &Envelope, recipient: &Recipient) -> Option<NextHop> {
     let domain = recipient.address.domain();
-    let is_for_partner = recipient.relay_allowed
-        && tls_partner::of_outgoing(queue, &envelope.sender, envelope.outgoing(), domain).is_some();
-    let tls_request = match envelope.tls_request() {
-        own if own.is_required() || !is_for_partner => own,
-        _ => TlsRequest::Partner,
-    };
+    let tls_request = tls_request_of(queue, envelope, recipient);
     let Some(outgoing) = envelope.outgoing() else {
         return next_hop_for(queue, recipient, tls_request);
     };
@@ -276,7 +292,7 @@ pub fn partner_tls_of_dsn(queue: &Queue, message: &Message, to: &Mailbox) -> Opt
         return Some(TlsRequest::Partner);
     }
     let rewritten = sender.0.as_ref().filter(|it| *it != to)?;
-    let is_partner = |domain| tls_partner::of_outgoing(queue, sender, envelope.outgoing(), domain).is_some();
+    let is_partner = |domain| tls_partner::of_outgoing(queue, envelope, domain).is_some();
     if is_partner(to.domain()) {
         return Some(TlsRequest::Partner);
     }

@@ -180,6 +180,7 @@ impl DestinationFacts<'_> {
             applied: applied.clone(),
             must_require_tls: next_hop.tls_request.is_required(),
             seems_own: false,
+            has_done_tls: false,
         }));
     }
 

@@ -199,6 +199,7 @@ mod tests {
             applied: None,
             must_require_tls: false,
             seems_own: false,
+            has_done_tls: false,
         }
     }
 

@@ -18,6 +18,7 @@ use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::last_results::{LastResults, Observation, Outcome, Watch, request_retry};
 use holdfast_tenancy::route::LastRouteCheck;
 use holdfast_tenancy::test_mail::is_test_mail;
+use holdfast_tenancy::tls_memory::TlsHost;
 use holdfast_tenancy::{Key, ServiceResult, Timestamp, Transaction, View};
 
 use super::notify::Notifier;
@@ -51,6 +52,8 @@ struct Notes {
     by_name: BTreeMap<String, Note>,
     /// Names whose news awaits its write, each with the domain whose mail is then retried.
     unwritten: BTreeMap<String, Option<String>>,
+    /// Hosts whose TLS session awaits its write.
+    tls_hosts: BTreeSet<TlsHost>,
     /// True while a task runs [`LastResultsWriter::write`].
     is_writing: bool,
 }
@@ -68,11 +71,21 @@ struct Note {
 }
 
 impl Notes {
-    /// Returns the note of `watch`; `None` for a past term, or if its record is of a newer version.
-    fn of(&mut self, queue: &Queue, term: Term, watch: &Watch<'_>) -> Option<&mut Note> {
+    /// Forgets the notes of earlier terms. Returns false if `term` is past.
+    fn enter(&mut self, term: Term) -> bool {
         if term.0 > self.term {
             *self = Notes { term: term.0, is_writing: self.is_writing, ..Notes::default() };
-        } else if term.0 < self.term {
+        }
+        term.0 == self.term
+    }
+
+    fn has_news(&self) -> bool {
+        !self.unwritten.is_empty() || !self.tls_hosts.is_empty()
+    }
+
+    /// Returns the note of `watch`; `None` for a past term, or if its record is of a newer version.
+    fn of(&mut self, queue: &Queue, term: Term, watch: &Watch<'_>) -> Option<&mut Note> {
+        if !self.enter(term) {
             return None;
         }
         if self.by_name.get(watch.name).is_none_or(|note| note.claim != watch.claim) {
@@ -115,7 +128,7 @@ impl Notes {
 
     /// Returns true if the caller must start the task that writes.
     fn needs_writer(&mut self) -> bool {
-        !self.unwritten.is_empty() && !std::mem::replace(&mut self.is_writing, true)
+        self.has_news() && !std::mem::replace(&mut self.is_writing, true)
     }
 }
 
@@ -142,6 +155,15 @@ impl LastResultsWriter {
         notes.drop_if_outdated(queue, watch);
         let Some(note) = notes.of(queue, term, watch) else { return Vec::new() };
         watch.taken(&View::new(queue, clock::wall()), &note.last_results).unwrap_or_default()
+    }
+
+    /// Notes that a route's host has done TLS. Returns true if [`LastResultsWriter::write`] must be started.
+    pub(super) fn add_tls_host(&self, queue: &Queue, term: Term, host: TlsHost) -> bool {
+        let mut notes = lock(&self.0);
+        if host.is_news(queue, clock::wall().into()) && notes.enter(term) {
+            notes.tls_hosts.insert(host);
+        }
+        notes.needs_writer()
     }
 
     /// Notes the results of a transaction. Returns true if [`LastResultsWriter::write`] must be started.
@@ -228,25 +250,33 @@ impl LastResultsWriter {
     /// Replicates the news, until there is none or this node no longer leads.
     pub(super) async fn write(&self, context: &DeliveryContext, notifier: &Notifier) {
         loop {
-            let (term, batch) = {
+            let (term, batch, hosts) = {
                 let mut notes = lock(&self.0);
                 if context.cluster.leading() != Some(Term(notes.term)) {
                     notes.unwritten.clear();
+                    notes.tls_hosts.clear();
                 }
-                if notes.unwritten.is_empty() {
+                if !notes.has_news() {
                     notes.is_writing = false;
                     return;
                 }
                 let batch: Vec<_> =
                     std::iter::from_fn(|| notes.unwritten.pop_first()).take(WRITTEN_MAX).collect();
-                (Term(notes.term), batch)
+                let hosts =
+                    Vec::from_iter(std::iter::from_fn(|| notes.tls_hosts.pop_first()).take(WRITTEN_MAX));
+                (Term(notes.term), batch, hosts)
             };
             let id = notifier.new_id();
-            if let Some(change) = record_change::prepare(context, id, &mut |tx| self.save(tx, term, &batch)) {
+            let prepared = record_change::prepare(context, id, &mut |tx| {
+                hosts.iter().for_each(|host| host.save(tx));
+                self.save(tx, term, &batch)
+            });
+            if let Some(change) = prepared {
                 let fence = Fence::Term(term);
                 let deadline = clock::after(WRITE_TIMEOUT);
                 if record_change::commit(context, change, fence, deadline).await != Written::Done {
                     let mut notes = lock(&self.0);
+                    notes.tls_hosts.extend(hosts);
                     for (name, retried) in batch {
                         let pending = notes.unwritten.entry(name).or_default();
                         *pending = pending.take().or(retried);

@@ -118,6 +118,8 @@ impl Notifier {
         let required_tls = source.host.as_ref().map_or(has_expired, |host| host.requires_tls);
         let (mut dsn, body) =
             self.compose(action, &recipients, message, sender, returns_content, required_tls);
+        // Whoever chooses a sender's domain chooses its MX too.
+        dsn.envelope.extensions.guarded |= is_for_stranger;
         let tagged = &mut dsn.envelope.extensions.tagged;
         tagged.is_awaited = is_awaited;
         tagged.is_of_client = !is_for_stranger && lock(&self.context.queue).awaits_bounces();

@@ -21,10 +21,12 @@ use super::notify::Notifier;
 use super::panel_mail;
 use super::settle::{Settlement, Settler};
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
+use crate::deliver::client::connection::Connection;
 use crate::deliver::client::transaction_end::Findings;
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::host::next_hop::is_backscatter;
+use holdfast_tenancy::tls_memory::TlsHost;
 
 /// Takes the results of workers and leader actions. The caller releases its claims afterwards.
 pub(crate) struct Results {
@@ -70,6 +72,17 @@ impl Results {
     pub(crate) fn observe_outage(self: &Arc<Self>, by: &Observer<'_>, domain: &str, why: &Diagnostic) {
         if self.last_results.add_outage(&lock(&self.context.queue), by, domain, why) {
             self.write_last_results();
+        }
+    }
+
+    /// Remembers that the host of `connection` does TLS, if a route names it.
+    pub(crate) fn observe_tls(self: &Arc<Self>, by: &Observer<'_>, connection: &Connection) {
+        let host = &connection.host;
+        if host.is_of_route && connection.tls.is_some() {
+            let host = TlsHost::new(&host.name, host.address.port());
+            if self.last_results.add_tls_host(&lock(&self.context.queue), by.term, host) {
+                self.write_last_results();
+            }
         }
     }
 

@@ -196,6 +196,7 @@ impl Worker<'_> {
         let cluster = &self.context.cluster;
         let term = self.leadership.term;
         connection.log_tls(&self.context.log, self.session);
+        self.results.observe_tls(&self.observer(next_hop), &connection);
         let mut term_ended = self.leadership.ended.subscribe();
         loop {
             let (message, job) = match self.next_job(&mut connection, &mut term_ended).await {

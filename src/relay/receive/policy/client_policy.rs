@@ -244,9 +244,7 @@ impl SessionPolicy for ClientPolicy<'_> {
     }
 
     fn may_share_transaction(&self, domains: [&str; 2]) -> bool {
-        self.context.sender_checker.is_none()
-            || self.is_for_customers()
-            || filtering::answer_alike(self.context, domains)
+        self.is_for_customers() || filtering::answer_alike(self.context, domains)
     }
 
     fn not_accepting(&self) -> Option<Reply> {

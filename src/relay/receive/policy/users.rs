@@ -3,8 +3,7 @@
 //! Verifying a password takes tens of milliseconds and about 20 MiB by design (RFC 9106), so few
 //! verifications run at once. An unknown name takes as long as a known one.
 //!
-//! A flood from very many networks can therefore block logins. A user may name any sender. Open
-//! connections keep their rights when a user or a client key is removed.
+//! A flood from very many networks can therefore block logins. A user may name any sender.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -66,9 +65,13 @@ impl Users {
         Some(matches.await.ok()? && is_known)
     }
 
+    pub(crate) fn hash_of(&self, name: &str) -> Option<&PasswordHash> {
+        self.hashes.get(name)
+    }
+
     /// An unknown name gets another user's hash, so that the time of the answer does not tell who exists.
     fn hash_to_verify(&self, name: &str) -> Option<&PasswordHash> {
-        self.hashes.get(name).or_else(|| self.hashes.values().next())
+        self.hash_of(name).or_else(|| self.hashes.values().next())
     }
 }
 

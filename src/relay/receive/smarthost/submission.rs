@@ -167,7 +167,7 @@ impl Submission {
             }
             let is_partner = |other: &Mailbox| {
                 let outgoing = Some(&grant.outgoing);
-                tls_partner::of_outgoing(rights.view.queue(), &transaction.sender, outgoing, other.domain())
+                tls_partner::of_sender(rights.view.queue(), &transaction.sender, outgoing, other.domain())
                     .is_some()
             };
             let rewrite = |it| {

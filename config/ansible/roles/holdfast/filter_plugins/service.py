@@ -69,7 +69,7 @@ def store_identities(clusters: Table, own: str, name: str) -> list[dict[str, Any
     """Lists the operators that a store needs, each with its file and the options of `pki operator`."""
     wanted = [(own, "backup", ["--role=admin"])]
     for cluster in clusters:
-        wanted += [(cluster, name, ["--role=logs", "--us-person"]), (cluster, "prometheus", ["--role=read"])]
+        wanted += [(cluster, name, ["--role=logs", "--us-person"]), (cluster, "prometheus", ["--role=monitor"])]
     return [
         {
             "file": f"{clusters[cluster]['directory']}/pki/operator-{operator}.pem",

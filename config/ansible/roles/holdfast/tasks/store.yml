@@ -24,7 +24,7 @@
     data_dir: /var/lib/holdfast
     digests: {}
     packages: >-
-      {{ ['age', 'prometheus', 'prometheus-alertmanager', 'zstd']
+      {{ ['prometheus', 'prometheus-alertmanager', 'zstd']
         + (['rclone'] if 'rclone.conf' in holdfast_store_files or holdfast_backup_remote else []) }}
   register: holdfast_found
 
@@ -33,10 +33,12 @@
   when: holdfast_found.missing_packages | length > 0
 
 - name: Check the superusers' keys
-  ansible.builtin.command:
-    argv: [age, --armor, --recipient, "{{ item }}", /dev/null]
+  ansible.builtin.assert:
+    that: item is match('^ *age1[a-z0-9]{58,} *$')
+    fail_msg: holdfast_superuser_keys takes the public keys that `age-keygen -y` prints
+    quiet: true
   loop: "{{ holdfast_superuser_keys }}"
-  changed_when: false
+  loop_control: {label: "{{ item[:16] }}"}
 
 - name: Report another version
   ansible.builtin.debug:

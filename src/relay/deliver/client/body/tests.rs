@@ -77,6 +77,7 @@ fn connect(listener: &TcpListener) -> impl Future<Output = Connection> + use<> {
         applied: None,
         must_require_tls: false,
         seems_own: false,
+        has_done_tls: false,
     };
     async move { dialer.open(&host, TlsMin::default(), PATIENCE).await.map_err(|error| error.0.text).unwrap() }
 }

@@ -2,7 +2,8 @@
 //!
 //! A handshake that breaks off or stalls is first repeated with a short ClientHello.
 //! With opportunistic TLS, a failed or stalled handshake is followed by a plaintext connection.
-//! With required TLS the mail waits. Everything received before the handshake is discarded
+//! With required TLS the mail waits, and so it does for a route's host that has done TLS before.
+//! Everything received before the handshake is discarded
 //! (RFC 3207 §4.2).
 //!
 //! Port 465 has implicit TLS without a fallback, except under the policy `none`. After a failed
@@ -195,9 +196,13 @@ impl Dialer {
         }
         match &host.tls_requirement {
             TlsRequirement::Clear => Ok(connection),
+            TlsRequirement::Opportunistic if !connection.offered.starttls && host.has_done_tls => {
+                let why = broken(EnhancedStatus::TLS_NOT_OFFERED, "STARTTLS is not offered");
+                Err(connection.quit_and_fail(why.and(&former_tls(host))).await)
+            }
             TlsRequirement::Opportunistic if !connection.offered.starttls => Ok(connection),
             TlsRequirement::Opportunistic
-                if self.hints.fails_tls((&host.name, host.address), clock::now()) =>
+                if !host.has_done_tls && self.hints.fails_tls((&host.name, host.address), clock::now()) =>
             {
                 Ok(Connection { plaintext_cause: Some(PlaintextCause::Remembered), ..connection })
             }
@@ -218,6 +223,9 @@ impl Dialer {
                         Err(why) => why,
                     },
                 };
+                if host.has_done_tls {
+                    return Err(why.and(&former_tls(host)));
+                }
                 tracing::info!(host = host.name, why = why.0.text, "TLS failed; once more in the clear");
                 let connection = self.connect(host).await?.greet(self).await?;
                 self.hints.note_failed_tls((&host.name, host.address), clock::now());
@@ -311,6 +319,14 @@ impl Dialer {
             tls: None,
         })
     }
+}
+
+/// Says why `host` gets no plaintext, for the end of an error.
+fn former_tls(host: &Host) -> String {
+    format!(
+        "; {} has done TLS before, so its mail waits: repair it, or set its route to --tls none",
+        host.name
+    )
 }
 
 /// Says what TLS `host` must provide and why, for the end of an error.
