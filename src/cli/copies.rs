@@ -1,6 +1,6 @@
 //! `holdfast store copies`: lists the copies that a stopped node keeps for other clusters.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;

@@ -1,6 +1,6 @@
 //! `holdfast store export`: saves or relays the waiting mail of a stopped node.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{ArgGroup, Args, ValueEnum};

@@ -171,7 +171,7 @@ fn a_withdrawn_right_ends_in_open_sessions_and_no_other_does() {
     secret(&users, &(user("ann", "new") + &bob));
     fs::write(nodes.config(1), fs::read_to_string(nodes.config(1)).unwrap().replace(RELAY, "[smtp]\n"))
         .unwrap();
-    signal(nodes.pid(1).unwrap(), "HUP");
+    signal("HUP", nodes.pid(1).unwrap());
     wait_for("the end of a changed password", TIMEOUT, || ann.say("NOOP\r\n").unwrap() == 421);
     wait_for("the end of a network", TIMEOUT, || by_network.say("NOOP\r\n").unwrap() == 421);
     assert_eq!(eve.say("Subject: stolen\r\n\r\n.\r\n").unwrap(), 451);
