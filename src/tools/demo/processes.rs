@@ -79,6 +79,8 @@ impl Nodes {
         relay_port: Option<u16>,
     ) -> anyhow::Result<()> {
         for id in 1..=3 {
+            // The search of the disks proves an erasure only if it would find the mail before.
+            std::fs::remove_file(self.dir.join(holdfast_base::config::at_rest_key_file(id)))?;
             let mut text = std::fs::read_to_string(self.config(id))?;
             if let Some(port) = relay_port {
                 text += &format!("private_networks = [\"127.0.0.1/32\"]\nextra_ports = [{port}]\n");
