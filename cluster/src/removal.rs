@@ -48,14 +48,15 @@ impl Cluster {
 
     /// True if the cluster certainly has all of this removed node's mail, as its `leader` confirms.
     ///
-    /// The node's own log must have the removal. Otherwise the cluster may have returned from older
-    /// copies, and never have heard of the node or its mail.
+    /// The leader's history must have the node's last entry. Otherwise the cluster may have returned
+    /// from older copies, and never have heard of the node or its mail.
     pub async fn is_relieved(&self, leader: u64) -> bool {
-        let has_seen_it = self.configs().last().is_some_and(|voters| !voters.contains(&self.inner.id));
         let has_one_log = self.set_aside_logs().is_ok_and(|logs| logs.is_empty());
+        let last = self.inner.local.history().lineage().last().filter(|_| has_one_log);
         let peers = self.peers();
-        let Some(leader) = peers.get(&leader).filter(|_| has_seen_it && has_one_log) else { return false };
-        let answer = leader.ask(PeerRequest::IsPlaced, Vec::new(), PLACEMENT_TIMEOUT + QUERY_TIMEOUT).await;
+        let Some((leader, last)) = peers.get(&leader).zip(last) else { return false };
+        let answer =
+            leader.ask(PeerRequest::HasAll(last), Vec::new(), PLACEMENT_TIMEOUT + QUERY_TIMEOUT).await;
         matches!(answer, Ok((PeerResponse::Done, _)))
     }
 

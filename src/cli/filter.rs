@@ -78,7 +78,7 @@ pub(super) struct CorpusOptions {
     /// The score from which mail counts as quarantined
     #[arg(long, value_name = "SCORE", default_value = "7", value_parser = threshold)]
     quarantine_at: f64,
-    /// The at-rest keys of the nodes that have sealed some of the files
+    /// The at-rest keys of the nodes that have encrypted some of the files
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// Take at most so many messages of each kind, always the same ones

@@ -47,7 +47,7 @@ pub(super) struct Lessons {
     /// Begin with no weights, instead of those of the shipped model
     #[arg(long)]
     no_seed: bool,
-    /// The at-rest keys of the nodes that have sealed some of the files
+    /// The at-rest keys of the nodes that have encrypted some of the files
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// Take at most so many messages of each kind, always the same ones

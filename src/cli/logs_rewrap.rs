@@ -1,4 +1,6 @@
-//! `holdfast logs rewrap`: wraps the archives' keys for today's superusers. The superuser's key stays here.
+//! `holdfast logs rewrap`: wraps the archives' keys for today's superusers.
+//!
+//! The superuser's key stays here.
 #![expect(clippy::disallowed_methods, reason = "reads the key files that the superuser named")]
 
 use std::collections::BTreeSet;
@@ -42,7 +44,9 @@ pub(super) fn run(options: &Options) -> anyhow::Result<()> {
         .context("no --key belongs to a key in --to; add your new private key with --key")?;
     let gateway = Gateway::open(&options.access)?;
     for store in gateway.stores()? {
-        let (mut after, mut count, mut renewed) = (String::new(), 0, 0);
+        let mut after = String::new();
+        let mut count = 0;
+        let mut renewed = 0;
         loop {
             let OwnerKeys { keys, superuser_keys } = gateway.run(&store, Task::Keys(after))?;
             ensure!(

@@ -30,7 +30,8 @@ pub fn keyring(file: &Path) -> anyhow::Result<Keyring> {
 /// If the note cannot be written.
 pub(crate) fn note_place(config: &Config) -> anyhow::Result<()> {
     let Ok(place) = std::path::absolute(&config.storage.key_file) else { return Ok(()) };
-    let (note, text) = (config.node.data_dir.join(PLACE_FILE), place.display().to_string());
+    let note = config.node.data_dir.join(PLACE_FILE);
+    let text = place.display().to_string();
     if pem_file::read_optional(&note)?.is_some_and(|it| it == text) {
         Ok(())
     } else {

@@ -1,4 +1,4 @@
-//! Ends a removed node. It erases its mail if the cluster has all of it, and otherwise says how to save it.
+//! Ends a removed node. It erases its mail if the cluster has it all, or else says how to save it.
 //!
 //! The node notes that it is relieved, and starts again, because only a closed log can be erased
 //! whole. After a crash, the next start does that.

@@ -1,4 +1,4 @@
-//! Pure. What must not be forgotten about TLS, so that mail never slips into plaintext.
+//! Pure. Remembers the TLS of hosts and held routes, so that mail never slips into plaintext.
 //!
 //! | record | written | read |
 //! | --- | --- | --- |

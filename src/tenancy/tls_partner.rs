@@ -6,8 +6,8 @@
 //! | outgoing | its recipient's domain, in the list of a domain in whose name it is sent, or of a parent | it waits for verified TLS |
 //!
 //! The lists count as they are now, also for mail that already waits. An incoming From is not
-//! looked at: by then the content has crossed the network. An incoming bounce has no sender, and may quote mail
-//! to any partner. So a domain with partners defers all bounces in plaintext.
+//! looked at: by then the content has crossed the network. An incoming bounce has no sender, and
+//! may quote mail to any partner. So a domain with partners defers all bounces in plaintext.
 
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::message::Envelope;

@@ -4,7 +4,7 @@
 //! | --- | --- | --- | --- | --- |
 //! | `Propose`, `Body`, `Digest`, `ReadIndex`, `Question` | yes | no | no | no |
 //! | appends, votes, snapshots, `TransferLeader`, `Prepare` | yes | yes | no | no |
-//! | `Past`, `Members`, `Seen`, `Status`, `IsPlaced` | yes | yes | yes | no |
+//! | `Past`, `Members`, `Seen`, `Status`, `HasAll` | yes | yes | yes | no |
 //! | `Standing` | yes | yes | yes | yes |
 //!
 //! The second row lets a lagging node elect and follow a leader that joined meanwhile (Raft §6).
@@ -74,7 +74,7 @@ impl PeerAccess {
             | PeerRequest::Members
             | PeerRequest::Seen
             | PeerRequest::Status
-            | PeerRequest::IsPlaced => self != PeerAccess::Fenced,
+            | PeerRequest::HasAll(_) => self != PeerAccess::Fenced,
             PeerRequest::Standing { .. } => true,
         }
     }

@@ -18,6 +18,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use holdfast_storage::codec::{Vote, decode, encode};
 use holdfast_storage::{Entry, LogIndex, LogPosition, Term};
 
+use crate::history::lineage::Witness;
 use crate::limits::FRAME_BYTES_MAX;
 use crate::raft::types::{StoredMembership, position};
 
@@ -150,8 +151,9 @@ pub(crate) enum PeerRequest {
     EarlyPreVote(VoteRequest),
     /// A vote that may break the promise to the leader. The candidate waits out that leader's lease.
     EarlyVote(VoteRequest),
-    /// Do the voters hold all mail with a placement? The leader answers `Done` if so. See [`crate::removal`].
-    IsPlaced,
+    /// Do the voters hold the log up to this entry, with a placement? The leader answers `Done` if so.
+    /// See [`crate::removal`].
+    HasAll(Witness),
 }
 
 impl PeerRequest {

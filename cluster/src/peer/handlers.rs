@@ -50,9 +50,14 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
         (PeerRequest::Standing { last }, _) => {
             plain(PeerResponse::Standing(removal::answer(cluster, from, last)))
         }
-        (PeerRequest::IsPlaced, Some(_)) => {
-            let is_placed = Box::pin(cluster.is_all_placed()).await;
-            if is_placed { plain(PeerResponse::Done) } else { failed(&"some mail may lack its placement") }
+        (PeerRequest::HasAll(last), Some(_)) => {
+            let has_entry = cluster.inner.local.history().contains(last);
+            let is_placed = has_entry && Box::pin(cluster.is_all_placed()).await;
+            if is_placed {
+                plain(PeerResponse::Done)
+            } else {
+                failed(&"the voters may lack some of that mail")
+            }
         }
         // Served before Raft runs, because two starting nodes may each need the other's bodies.
         (PeerRequest::Body(index), _) => body(cluster, index, from),

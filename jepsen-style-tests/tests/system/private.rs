@@ -61,7 +61,9 @@ fn a_host_that_has_done_tls_gets_no_plaintext_from_any_leader() {
     send(client(&nodes), ANN, &[ANN], &letter(ANN));
     wait_said(&nodes, "status", "has done TLS before");
     nodes.kill(nodes.wait_leader());
-    wait_said(&nodes, "route check clinic.example", "has done TLS before");
+    wait_for("the next leader's check", TIMEOUT, || {
+        said(&nodes.ask(&["route", "check", "clinic.example"])).contains("has done TLS before")
+    });
     assert_eq!(stripped.count(), 0);
     nodes.set_route("clinic.example", &["--tls", "none"]);
     wait_for("the mail", TIMEOUT, || stripped.count() == 1);
@@ -139,7 +141,8 @@ fn a_directory_with_a_partners_mail_and_a_held_policy_opens() {
         run(&nodes, "queue retry --all");
         run(&nodes, "queue shape").contains("TLS partner")
     });
-    assert!(run(&nodes, "route set held.example --to 127.0.0.1:2601 --force").contains("under --tls verify"));
+    let answer = said(&nodes.insist(&["route", "set", "held.example", "--to", world.address(), "--force"]));
+    assert!(answer.contains("under --tls verify"), "{answer}");
     assert_eq!((nodes.queued(), world.count()), (Some(3), 0));
 }
 
@@ -281,7 +284,7 @@ fn senders_are_checked_and_their_bounces_reach_no_internal_address() {
     send(stranger(&nodes), "kim@lab.example", &[ANN], &forged);
     wait_for("the mail", TIMEOUT, || server.count() == 1);
     let text = String::from_utf8(server.taken().remove(0).octets).unwrap();
-    assert!(text.starts_with(&format!("Authentication-Results: {cluster};\r\n spf=fail")), "{text}");
+    assert!(text.starts_with(&format!("Authentication-Results: {cluster};\r\n\tspf=fail")), "{text}");
     assert_eq!(text.lines().filter(|it| it.starts_with("Authentication-Results")).count(), 1, "{text}");
 
     send(stranger(&nodes), "kim@lab.example", &["bounce@clinic.example"], &letter("kim@lab.example"));

@@ -15,10 +15,10 @@
 //! `guarded`, and has `"guarded": true` in JSON.
 //!
 //! A route cannot be removed while another domain is its alias. Removal forgets its options, with
-//! `--hold` all but the TLS policy, and an interrupted removal can leave it held. `status` counts held mail, and
-//! `route list` shows its domain. `route set` releases that mail, with the same extra time as after
-//! a pause, and `route remove --bounce` returns it. A sender in the removed domain gets no bounce,
-//! because it has nowhere to go, but the mail counts as returned.
+//! `--hold` all but the TLS policy, and an interrupted removal can leave it held. `status` counts
+//! held mail, and `route list` shows its domain. `route set` releases that mail, with the same
+//! extra time as after a pause, and `route remove --bounce` returns it. A sender in the removed
+//! domain gets no bounce, because it has nowhere to go, but the mail counts as returned.
 
 use std::fmt;
 use std::time::{Duration, Instant};

@@ -247,7 +247,7 @@ impl Corpus {
                 let found = samples_in(&path, is_spam, keys, &mut room_bytes);
                 ensure!(
                     !found.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::Unsupported),
-                    "{} is sealed; name the at-rest key of the node that wrote it with --key-file",
+                    "{} is encrypted; name the at-rest key of the node that wrote it with --key-file",
                     path.display()
                 );
                 ensure!(

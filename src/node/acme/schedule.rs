@@ -150,7 +150,8 @@ mod tests {
 
 #[test]
 fn an_authoritys_request_ends_the_pause_after_a_certificate_but_not_after_a_failure() {
-    let (ordered, now) = (1_000_000, 1_000_000 + 2 * HOUR_S);
+    let ordered = 1_000_000;
+    let now = ordered + 2 * HOUR_S;
     let mut schedule = Schedule::default();
     schedule.note_success(ordered, 90 * 24 * HOUR_S);
     schedule.note_request((ordered + 60 * 24 * HOUR_S) as i64, now);

@@ -5,10 +5,10 @@
 //! | a node's | `node-N.toml`, `pki/ca.crt`, `pki/node-N.crt`, `pki/node-N.key`, its at-rest key; the files of `init --domain` that it names |
 //! | an operator's | one `node-N.toml`, `pki/ca.crt`, `pki/operator.pem`; from `init`, also `backup.key` |
 //!
-//! The archive of `node new` lacks `users`, `credentials` and any key file with
-//! another name than `init` gives it, because nodes never send keys or passwords over the admin port.
-//! `node new` keeps a copy of the new configuration file on the
-//! operator's machine, from which `pki rotate-ca` later makes the node's bundle.
+//! The archive of `node new` lacks `users`, `credentials` and any key file with another name than
+//! `init` gives it, because nodes never send keys or passwords over the admin port. `node new`
+//! keeps a copy of the new configuration file on the operator's machine, from which `pki rotate-ca`
+//! later makes the node's bundle.
 #![expect(clippy::disallowed_methods, reason = "this is the edge that reads and writes bundles")]
 
 use std::collections::BTreeMap;

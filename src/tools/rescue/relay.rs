@@ -1,7 +1,8 @@
 //! Hands exported messages to one SMTP relay, and records each hand-off in the journal.
 //!
 //! Nothing bounces here. A recipient that the relay does not take is reported, and tried again by
-//! the next run. A message never goes with less TLS than its sender, its route or a partner demands.
+//! the next run. A message never goes with less TLS than its sender, its route or a partner
+//! demands.
 //!
 //! Mail that needs SMTPUTF8, REQUIRETLS or TLS is sent only if the relay supports that. DSN options
 //! are passed on if it offers DSN; otherwise they are dropped and counted. Quarantined mail and a

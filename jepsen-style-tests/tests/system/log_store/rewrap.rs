@@ -33,7 +33,7 @@ fn old_keys_are_wrapped_anew_and_get_post_quantum_successors() {
         assert!(said(&done).contains(&format!("1 key for 1 superuser; {renewed} became")), "{}", said(&done));
     }
     let read = store.shell(
-        "cmp store/keys/vault/service.age store/archive/keys/vault/service.age
+        "[ \"$(cat store/keys/vault/service.age)\" = \"$(cat store/archive/keys/vault/service.age)\" ]
         if age -d -i old.key store/keys/vault/service.age; then exit 1; fi
         grep -q ^age1pq store/keys/vault/service.pub
         age -d -i superuser.key store/archive/keys/vault/service.age >all.key

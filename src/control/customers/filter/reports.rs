@@ -3,7 +3,8 @@
 //! The node that takes a report writes `LABEL/customer-ID/DOMAIN/HASH.eml` in `[filter] corpus`.
 //! Each node overwrites and deletes the files of a domain whose consent has ended.
 //!
-//! It keeps up to 64 MiB for each domain and label. The files are sealed with its at-rest key, and not replicated.
+//! It keeps up to 64 MiB for each domain and label. The files are sealed with its at-rest key, and
+//! not replicated.
 #![expect(clippy::disallowed_methods, reason = "writes the directory that the operator named")]
 
 use std::fs::{self, DirBuilder, OpenOptions};

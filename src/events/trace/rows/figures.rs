@@ -1,4 +1,4 @@
-//! Pure. The measurements for an auditor. They name queue ids, domains and operators, and no address.
+//! Pure. The measurements for an auditor. They name ids, domains and operators, and no address.
 
 use std::collections::BTreeMap;
 

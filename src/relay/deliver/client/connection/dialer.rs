@@ -1,10 +1,9 @@
 //! Opens a connection to one host and makes it ready for transactions.
 //!
-//! A handshake that breaks off or stalls is first repeated with a short ClientHello.
-//! With opportunistic TLS, a failed or stalled handshake is followed by a plaintext connection.
-//! With required TLS the mail waits, and so it does for a route's host that has done TLS before.
-//! Everything received before the handshake is discarded
-//! (RFC 3207 §4.2).
+//! A handshake that breaks off or stalls is first repeated with a short ClientHello. With
+//! opportunistic TLS, a failed or stalled handshake is followed by a plaintext connection. With
+//! required TLS the mail waits, and so it does for a route's host that has done TLS before.
+//! Everything received before the handshake is discarded (RFC 3207 §4.2).
 //!
 //! Port 465 has implicit TLS without a fallback, except under the policy `none`. After a failed
 //! optional handshake the host gets plaintext for 15 minutes. If it rejects a message for which TLS
