@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 
+use super::cluster::STAFF_MAY_ROUTE;
 use super::cluster::{PEOPLE, Panel};
 use super::filter::{STAND_IN, section};
 use super::http::{Endpoint, ORIGIN};
@@ -45,7 +46,7 @@ impl Panel {
             Endpoint::new((2611..=2613).map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect());
         for id in 1..=3 {
             let text = format!(
-                "{}\n[panel]\nlisten = \"{}\"\nurl = \"{ORIGIN}\"\nsender = \"panel@{PEOPLE}\"\n\
+                "{}\n[panel]\nlisten = \"{}\"\nurl = \"{ORIGIN}\"\nsender = \"panel@{PEOPLE}\"\n{STAFF_MAY_ROUTE}\
                  private_networks = [\"127.0.0.1/32\"]\nextra_ports = [{SERVER_PORT}]\n",
                 std::fs::read_to_string(nodes.config(id)).expect("a node file"),
                 endpoint.address(id),

@@ -145,11 +145,14 @@ impl Surroundings {
     }
 }
 
+/// The line of `[panel]` under which the staff's key can set up the tests' customers.
+pub const STAFF_MAY_ROUTE: &str = "routing_needs_consent = false\n";
+
 fn node_file(text: &str, dns: &ZoneServer, server: &Customer, listen: SocketAddr) -> String {
     let sections: Vec<_> = text.split("\n[").filter(|section| !section.starts_with("panel]")).collect();
     format!(
         "{}\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n\n\
-         [panel]\nlisten = \"{listen}\"\nurl = \"{ORIGIN}\"\nsender = \"panel@{PEOPLE}\"\n\
+         [panel]\nlisten = \"{listen}\"\nurl = \"{ORIGIN}\"\nsender = \"panel@{PEOPLE}\"\n{STAFF_MAY_ROUTE}\
          private_networks = [\"127.0.0.1/32\"]\nextra_ports = [{}]\n",
         sections.join("\n["),
         dns.address(),

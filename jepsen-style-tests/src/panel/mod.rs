@@ -35,7 +35,7 @@ pub use chromium::Chromium;
 pub(crate) use cluster::Surroundings;
 pub use cluster::{
     ACCOUNTS_LEVEL, DIRECTORIES_LEVEL, PACKED_SENDERS_LEVEL, PARTITIONS_LEVEL, PATIENCE, PEOPLE, Panel,
-    REJECTIONS_LEVEL,
+    REJECTIONS_LEVEL, STAFF_MAY_ROUTE,
 };
 pub use form::Form;
 pub use http::{Endpoint, HOST, ORIGIN, Request, Response};

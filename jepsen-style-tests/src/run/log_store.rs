@@ -16,10 +16,9 @@ use foreign_programs::is_bare;
 #[track_caller]
 pub fn shell(dir: &Path, script: &str) -> String {
     let age = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target/peers/age/bin");
-    let path = format!("{}:{}", age.display(), std::env::var("PATH").unwrap_or_default());
     let output = Command::new("sh")
         .args(["-ec", script])
-        .env("PATH", path)
+        .env("PATH", format!("{}:{}", age.display(), std::env::var("PATH").unwrap_or_default()))
         .current_dir(dir)
         .output()
         .expect("sh starts");

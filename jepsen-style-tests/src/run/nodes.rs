@@ -234,7 +234,8 @@ impl Nodes {
                  retry_max = \"2s\"\nprobe_min = \"250ms\"\nprobe_max = \"500ms\"\n\n\
                  [storage]\nyoung_horizon = \"500ms\"\nsegment_bytes = \"8MiB\"\nreserve_bytes = \"16MiB\"\n\n[log]\noutput = \"node-{id}.maillog\"\n"
             );
-            let mut text = edit(id, text.replace("[smtp]\n", &format!("[smtp]\n{UNCHECKED_SENDERS}")));
+            let mut text =
+                edit(id, text.replacen("\nhostname = ", &format!("\n{UNCHECKED_SENDERS}hostname = "), 1));
             // Tests look for mail on the disks. One that wants a key names it.
             let key = format!("pki/at-rest-node-{id}.key");
             if !text.contains(&key) {
@@ -343,6 +344,13 @@ impl Nodes {
         (1..=3).for_each(|id| nodes.start(id));
         nodes.wait_accepting();
         nodes
+    }
+
+    /// Gives each node an at-rest key, which `doctor` demands. A running node uses it from its next start.
+    pub fn add_at_rest_keys(&self) {
+        for id in 1..=3 {
+            crate::tools::secret(&self.dir().join(format!("pki/at-rest-node-{id}.key")), &"a5".repeat(32));
+        }
     }
 
     /// Three running nodes that accept mail, with `test.example` routed to `customer`.

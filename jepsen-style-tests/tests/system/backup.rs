@@ -235,7 +235,7 @@ fn lost_cluster() -> Nodes {
     let names = String::from_iter((0..6000).map(|number| format!("{number:060}@test.example\n")));
     fs::write(nodes.dir().join("names"), names).unwrap();
     let setup = "cp node-1.toml operator.toml; holdfast mailbox load test.example names
-                 holdfast pki operator clerk --role queue; holdfast backup full.backup";
+                 holdfast pki operator clerk --role queue; holdfast backup full.backup --unencrypted";
     run(&nodes, setup, 0);
     assert_refused(&nodes, "holdfast restore full.backup --yes", "has routes or customers");
     lose_all_disks(&mut nodes);
@@ -349,7 +349,7 @@ fn the_timers_unit_writes_an_encrypted_backup_and_deletes_old_ones_only_then() {
     let service = format!("export STATE_DIRECTORY=state\n{script}");
     run(
         &nodes,
-        "cp node-1.toml node.toml; mkdir state; touch -d '20 days ago' state/1Z.backup state/notes",
+        "rm backup.key; cp node-1.toml node.toml; mkdir state; touch -d '20 days ago' state/1Z.backup state/notes",
         0,
     );
     assert_refused(&nodes, &service, "backup.key");

@@ -149,7 +149,7 @@ fn restart(nodes: &mut Nodes) {
 /// Adds the history to a backup, and restores that onto empty disks.
 fn restore_older(panel: &mut Panel, customers: &[Customer], days: u64) -> Result<Figures, String> {
     let file = panel.nodes.dir().join("older.backup").display().to_string();
-    assert!(panel.nodes.insist(&["backup", &file]).status.success());
+    assert!(panel.nodes.insist(&["backup", &file, "--unencrypted"]).status.success());
     history::add(file.as_ref(), customers, days).map_err(|why| format!("{file}: {why}"))?;
     let level = panel.nodes.wait_healthy()["feature_level"].as_u64().unwrap_or_default();
     panel.nodes.kill_all();

@@ -122,7 +122,7 @@ fn a_restored_cluster_says_that_its_model_is_missing() {
     write_lessons(nodes.dir());
     assert!(learn(&nodes, ["ham", "spam"], &[]).status.success());
     let backup = nodes.dir().join("all.backup").display().to_string();
-    assert!(nodes.insist(&["backup", &backup]).status.success());
+    assert!(nodes.insist(&["backup", &backup, "--unencrypted"]).status.success());
     assert!(memchr::memmem::find(&std::fs::read(&backup).unwrap(), MODEL).is_none());
     nodes.kill_all();
     for id in 1..=3 {

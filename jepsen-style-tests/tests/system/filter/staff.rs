@@ -115,7 +115,7 @@ fn a_server_that_staff_have_chosen_gets_them_no_earlier_mail() {
 #[test]
 fn where_routing_needs_consent_staff_have_no_way_to_a_customers_new_mail() {
     let panel = Panel::start_with_every_feature(&|_, text| {
-        text.replace("[panel]\n", "[panel]\nrouting_needs_consent = true\n")
+        text.replace(jepsen_style_tests::panel::STAFF_MAY_ROUTE, "")
     });
     let [acme, rival] = ["acme", "rival"].map(|name| panel.customer(name, &format!("{name}.example")));
     let second = panel.domain(&acme, "second.example");

@@ -40,7 +40,8 @@ fn with_panel(name: &str, id: u64, text: String) -> String {
     let host = Hosts::address(number(name));
     let port = PANEL_PORT + id as u16;
     format!(
-        "{text}\n[panel]\nlisten = \"{host}:{port}\"\nurl = \"{ORIGIN}\"\nsender = \"panel@people.example\"\n"
+        "{text}\n[panel]\nlisten = \"{host}:{port}\"\nurl = \"{ORIGIN}\"\nsender = \"panel@people.example\"\n\
+         routing_needs_consent = false\n"
     )
 }
 

@@ -62,7 +62,10 @@ impl Logs {
         wait_for("the heir's panel", PATIENCE, || api.get(&self.customer.path).status == 200);
         assert_eq!(self.get(fleet, "logs?outcome=delivered").json()["items"].as_array().unwrap().len(), 2);
         self.get(fleet, &format!("logs/{}", self.ids[0])).assert_text("handed off");
-        assert_has(&answer(&self.get(fleet, "evidence").json(), "Two machines"), &["measured", "2 of 2"]);
+        assert_has(
+            &answer(&self.get(fleet, "evidence").json(), "Two machines"),
+            &["on one machine", "2 of 2"],
+        );
         let mut ids = self.ids.clone();
         ids.sort();
         assert_eq!(deliveries(&self.of_la.export(fleet.nodes("lv"), &self.customer.id)), ids);

@@ -15,7 +15,7 @@ use crate::panel::notices::{restart_with_clocks, set_clocks};
 /// Starts the cluster and a store, whose clocks can be set. Returns `None` if a program is missing.
 fn start_with_clocks() -> Option<(Panel, Tenant, Tenant, LogStore)> {
     let library = faketime()?;
-    let (mut panel, acme, bolt) = start(&|_, text| text);
+    let (mut panel, acme, bolt) = start(&|_, text| text + "\n[trace]\nkeep = \"7d\"\n");
     let mut store = LogStore::prepare("vault", &[&panel.nodes], "")?;
     store.with_clock(&library);
     restart_with_clocks(&mut panel, library);

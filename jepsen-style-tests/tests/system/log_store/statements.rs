@@ -117,7 +117,8 @@ fn a_message_under_one_power_label_is_not_on_two_machines() {
     let (mut panel, acme, _) = start(&|_, text| text);
     relay(&panel, &["ann@acme.example"]);
     let read = |panel: &Panel| answer(&evidence_of(panel, &acme), "Two machines");
-    wait_for("the message", PATIENCE, || read(&panel).starts_with("measured"));
+    wait_for("the message", PATIENCE, || read(&panel).contains("1 of 1"));
+    assert_has(&read(&panel), &["not met", "run on one machine"]);
     let evidence = evidence_of(&panel, &acme);
     let labels = part(&evidence, "lists", "Copies at acceptance")["rows"][0][1].as_str().unwrap();
     let one = Vec::from_iter(labels.split('+').map(|_| labels.split('+').next().unwrap())).join("+");

@@ -11,9 +11,7 @@ use crate::filter::assert_has;
 
 /// Starts a service with the rule that `init --domain` writes.
 fn start() -> Panel {
-    Panel::start_with_every_feature(&|_, text| {
-        text.replace("[panel]\n", "[panel]\nrouting_needs_consent = true\n")
-    })
+    Panel::start_with_every_feature(&|_, text| text.replace(jepsen_style_tests::panel::STAFF_MAY_ROUTE, ""))
 }
 
 /// `browser/reseller.py` has the steps.

@@ -340,7 +340,7 @@ fn p5_a_customer_keeps_an_administrator_of_its_own() {
 #[test]
 fn p5_a_reseller_keeps_no_way_to_mail_that_it_may_no_longer_redirect() {
     let panel = Panel::start_with_every_feature(&|_, text| {
-        text.replace("[panel]\n", "[panel]\nrouting_needs_consent = true\n")
+        text.replace(jepsen_style_tests::panel::STAFF_MAY_ROUTE, "")
     });
     let north = panel.reseller("North IT", "owner");
     let acme = panel.customer("Acme", "acme.example");

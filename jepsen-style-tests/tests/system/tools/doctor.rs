@@ -50,11 +50,13 @@ fn faults_are_found_before_the_first_start() {
 fn faults_are_found_in_a_running_cluster() {
     let Some(library) = needed("libfaketime", faketime()) else { return };
     let mut nodes = Nodes::prepare(|_, text| text);
+    nodes.add_at_rest_keys();
     nodes.with_clocks(library);
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
     nodes.wait_healthy();
-    wait_for("a clean report", TIMEOUT, || problems(&nodes).lines().all(|line| line.contains(" limits ")));
+    let is_expected = |line: &str| [" limits ", "run on one machine"].iter().any(|it| line.contains(it));
+    wait_for("a clean report", TIMEOUT, || problems(&nodes).lines().all(is_expected));
 
     nodes.kill(3);
     assert_found(&nodes, &["FAILED   peers     node 3 at"]);

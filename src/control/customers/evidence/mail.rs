@@ -158,10 +158,9 @@ impl Facts<'_> {
                 together += count * u64::from(is_one_machine);
                 apart += count
                     * u64::from(
-                        !is_one_machine
-                            && [power, network]
-                                .iter()
-                                .all(|labels| BTreeSet::from_iter(labels.split('+')).len() > 1),
+                        [power, network]
+                            .iter()
+                            .all(|labels| BTreeSet::from_iter(labels.split('+')).len() > 1),
                     );
                 let keeper = match keeper {
                     "" | "none" => "none",
@@ -173,10 +172,14 @@ impl Facts<'_> {
             }
         }
         let of_all = |count| format!("{} of {}", thousands(count), number(all, "message|messages"));
+        let but = if together > 0 {
+            format!(" But for {}, those nodes run on one machine.", thousands(together))
+        } else {
+            String::new()
+        };
         match all {
             0 => it.answer("Two machines", NoData, NO_MAIL),
-            _ if together > 0 => it.answer("Two machines", Measured.if_met(false), format!("{} lay on nodes that run on one machine, whatever their labels say.", of_all(together))),
-            _ => it.answer("Two machines", Measured.if_met(apart == all), format!("Before the sender was answered, {} lay on disk on machines with different labels for power and for network. The operator sets those labels.", of_all(apart))),
+            _ => it.answer("Two machines", Measured.if_met(apart == all && together == 0), format!("Before the sender was answered, {} lay on disk on machines with different labels for power and for network. The operator sets those labels.{but}", of_all(apart))),
         }
         if self.censuses.len() > 1 && all > 0 {
             it.answer(
