@@ -118,7 +118,7 @@ fn a_message_under_one_power_label_is_not_on_two_machines() {
     relay(&panel, &["ann@acme.example"]);
     let read = |panel: &Panel| answer(&evidence_of(panel, &acme), "Two machines");
     wait_for("the message", PATIENCE, || read(&panel).contains("1 of 1"));
-    assert_has(&read(&panel), &["not met", "run on one machine"]);
+    assert_has(&read(&panel), &["not_met", "run on one machine"]);
     let evidence = evidence_of(&panel, &acme);
     let labels = part(&evidence, "lists", "Copies at acceptance")["rows"][0][1].as_str().unwrap();
     let one = Vec::from_iter(labels.split('+').map(|_| labels.split('+').next().unwrap())).join("+");
@@ -145,7 +145,9 @@ fn an_audit_log_that_was_altered_in_a_backup_is_broken() {
     let mut nodes = Nodes::start_all("127.0.0.1:1");
     let file = nodes.dir().join("full.backup");
     let path = file.to_str().unwrap();
-    for command in [&["route", "pause", "test.example", "--because", "arson"][..], &["backup", path]] {
+    for command in
+        [&["route", "pause", "test.example", "--because", "arson"][..], &["backup", path, "--unencrypted"]]
+    {
         assert!(nodes.insist(command).status.success(), "{command:?}");
     }
     assert_has(&answer(&evidence_of_service(&nodes), "Audit log"), &["measured", "unbroken"]);
