@@ -205,7 +205,8 @@ fn print_update(MemberUpdated { updated: id, was, now }: &MemberUpdated) {
 
 fn print_removal(MemberRemoved { removed }: &MemberRemoved) {
     println!(
-        "node {removed} is no member any more. It stops by itself. Wipe its disk, which still holds mail"
+        "node {removed} is no member any more. It stops by itself, and its last line says whether it has erased its mail. \
+         If not, see that `holdfast store export` finds none that the cluster lacks. Then wipe its disk"
     );
 }
 

@@ -13,7 +13,7 @@ use holdfast_base::config::secret_file;
 use holdfast_base::tls::pem_file;
 use holdfast_storage::Keyring;
 
-/// The file of a data directory that has the path of its keys.
+/// The file of a data directory that has the path of its keys, and in a second line the id of the first.
 const PLACE_FILE: &str = "key-path";
 
 /// Reads the keys; without a file there are none.
@@ -28,10 +28,10 @@ pub fn keyring(file: &Path) -> anyhow::Result<Keyring> {
 ///
 /// # Errors
 /// If the note cannot be written.
-pub(crate) fn note_place(config: &Config) -> anyhow::Result<()> {
-    let Ok(place) = std::path::absolute(&config.storage.key_file) else { return Ok(()) };
+pub(crate) fn note_place(config: &Config, active: Option<KeyId>) -> anyhow::Result<()> {
+    let Some(id) = active else { return Ok(()) };
     let note = config.node.data_dir.join(PLACE_FILE);
-    let text = place.display().to_string();
+    let text = format!("{}\n{id}\n", std::path::absolute(&config.storage.key_file)?.display());
     if pem_file::read_optional(&note)?.is_some_and(|it| it == text) {
         Ok(())
     } else {
@@ -39,12 +39,32 @@ pub(crate) fn note_place(config: &Config) -> anyhow::Result<()> {
     }
 }
 
+/// Returns the path and the id that [`note_place`] has written.
+fn noted(dir: &Path) -> Option<(PathBuf, String)> {
+    let text = pem_file::read(&dir.join(PLACE_FILE)).ok()?;
+    let (path, id) = text.trim_end().rsplit_once('\n')?;
+    Some((path.into(), id.into()))
+}
+
+/// Words the loss of the key with which the data directory was last written.
+pub fn why_lost(config: &Config) -> Option<String> {
+    let (path, id) = noted(&config.node.data_dir)?;
+    let ids = keyring(&config.storage.key_file).ok()?.ids();
+    ids.iter().all(|it| it.to_string() != id).then(|| {
+        format!(
+            "the mail is encrypted with the at-rest key {id}, which was in {}. Put that key back, or replace the node",
+            path.display()
+        )
+    })
+}
+
 /// Reads the keys of a stopped node's directory: those `named` by `--key-file`, or else those that it last used.
 ///
 /// # Errors
 /// As [`keyring`].
 pub fn of_directory(dir: &Path, named: Option<&Path>) -> anyhow::Result<Keyring> {
-    let noted = pem_file::read(&dir.join(PLACE_FILE)).ok().map(PathBuf::from).filter(|it| it.exists());
+    // A log that was set aside lies in a folder of the directory.
+    let noted = noted(dir).or_else(|| noted(&dir.join(".."))).map(|it| it.0).filter(|it| it.exists());
     named_keyring("--key-file", named.or(noted.as_deref()).unwrap_or(Path::new("")))
 }
 

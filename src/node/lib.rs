@@ -155,9 +155,7 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     raise_file_limit(&config);
     let storage = open_storage(&config, counters.clone())?;
     removal::erase_if_relieved(&config, &storage.disk)?;
-    if let Err(error) = at_rest_keys::note_place(&config) {
-        tracing::warn!("an export of this node will need --key-file: {error:#}");
-    }
+    let active_key = storage.keys.active_key();
     let data_dir = &config.node.data_dir;
     let reserve_bytes = config.storage.reserve_bytes.0;
     let journal =
@@ -177,6 +175,9 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
         started => started?,
     };
     stopping.abort();
+    if let Err(error) = at_rest_keys::note_place(&config, active_key) {
+        tracing::warn!("an export of this node will need --key-file: {error:#}");
+    }
     let node = JoinedNode {
         file,
         config,

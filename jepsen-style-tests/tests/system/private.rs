@@ -96,6 +96,11 @@ fn waiting_mail_keeps_its_tls_policy_until_an_operator_names_another() {
     let file = nodes.dir().join("routes.toml");
     fs::write(&file, run(&nodes, "export").replace("tls = \"verify\"\n", "")).unwrap();
     assert_fails(&nodes.ask(&["apply", file.to_str().unwrap(), "--yes"]), "was accepted under");
+    nodes.route("main.example", to);
+    assert_fails(
+        &nodes.ask(&["route", "set", "file.example", "--alias-of", "main.example"]),
+        "was accepted under",
+    );
     for words in ["held.example", "replaced.example --replace", "sub.wide.example", "file.example"] {
         let answer = run(&nodes, &format!("route set {words} --to {to} --force"));
         assert!(answer.contains("verify"), "{words}: {answer}");
@@ -125,7 +130,23 @@ fn a_tls_partner_gets_nothing_in_the_domains_name_in_plaintext() {
     wait_for("the other domain's mail", TIMEOUT, || nodes.queued() == Some(5) && world.count() > 0);
     wait_said(&nodes, "queue shape", "TLS partner");
     assert_fails(&nodes.ask(&["route", "check", "lab.example"]), "TLS partner");
+    let file = nodes.dir().join("routes.toml");
+    fs::write(
+        &file,
+        String::from_iter(run(&nodes, "export").split_inclusive('\n').filter(|it| !it.contains("partners"))),
+    )
+    .unwrap();
+    for change in [
+        "route remove clinic.example",
+        "route remove clinic.example --hold",
+        "route set clinic.example --mx --replace",
+        &format!("apply {} --yes", file.display()),
+    ] {
+        assert_fails(&nodes.ask(&Vec::from_iter(change.split(' '))), "a TLS partner of clinic.example");
+    }
     assert_eq!(world.count(), 1);
+    nodes.set_route("clinic.example", &["--tls-partners", ""]);
+    nodes.wait_drained(TIMEOUT);
 }
 
 #[test]
@@ -177,7 +198,7 @@ fn a_withdrawn_right_ends_in_open_sessions_and_no_other_does() {
     signal("HUP", nodes.pid(1).unwrap());
     wait_for("the end of a changed password", TIMEOUT, || ann.say("NOOP\r\n").unwrap() == 421);
     wait_for("the end of a network", TIMEOUT, || by_network.say("NOOP\r\n").unwrap() == 421);
-    assert_eq!(eve.say("Subject: stolen\r\n\r\n.\r\n").unwrap(), 451);
+    assert_eq!(eve.say("Subject: stolen\r\n\r\n.\r\n").unwrap(), 450);
     assert_eq!(bob_session.say("NOOP\r\n").unwrap(), 250);
     Submitter(bob_session).send(ANN, "x@far.example", &letter(ANN)).unwrap();
     nodes.wait_drained(TIMEOUT);
@@ -215,6 +236,12 @@ fn disks_and_backups_are_encrypted_with_the_keys_of_init() {
     nodes.stop(1);
     assert!(holdfast(&["store", "export", &data, "--to", &folder]).status.success());
     assert!(files_contain(folder.as_ref(), b"MARK-OF-THE-BODY"), "an export finds the key");
+    let key = nodes.dir().join("pki/at-rest-node-1.key");
+    fs::remove_file(&key).unwrap();
+    let doctor = || said(&holdfast(&["doctor", "--config", &nodes.config(1)]));
+    assert!(doctor().contains("Put that key back"));
+    secret(&key, &"5a".repeat(32));
+    assert!(doctor().contains("Put that key back"), "another key is no remedy");
 }
 
 #[test]

@@ -82,8 +82,10 @@ impl Operation for UpdateRoute {
         if let Ok(domain) = address::domain(&domain) {
             service.before_routing(&domain, &options).await?;
         }
-        let kept = context.operations.tls_to_keep(&route_name(&domain)?, &options).await;
+        let name = route_name(&domain)?;
+        let kept = context.operations.tls_to_keep(&name, &options).await;
         options.tls = options.tls.or(kept.map(|policy| policy.word().into()));
+        context.operations.check_update_for_tls(&name, &options).await?;
         if !force {
             context.operations.test_new_hosts(&domain, &options).await?;
         }

@@ -1,13 +1,16 @@
 //! Keeps the TLS policy under which waiting mail was accepted, until an operator names another.
 //!
-//! A change of one option keeps the policy anyway. These would lose it: a hold, `--replace`, a
-//! narrower route, and a file that leaves it out.
+//! A change of one option keeps it anyway. A hold, `--replace`, an alias, a narrower route or a file
+//! would lose it, and with it the route's TLS partners. `route set` then keeps the policy if it can.
+//! Any other such change is refused.
 
 use std::collections::BTreeMap;
 
 use holdfast_base::sync::lock;
 use holdfast_cluster::LogIndex;
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
+use holdfast_core::queue::tls_partners::TlsPartners;
 use holdfast_tenancy::tls_memory::{before_hold, mandatory_policy};
 
 use super::context::Operations;
@@ -37,23 +40,87 @@ impl Operations {
         self.policy_of_waiting_mail(name).await
     }
 
-    /// Refuses a file's change that gives waiting mail the default policy in place of a stricter one.
-    pub(super) async fn refuse_forgotten_tls(
+    /// Refuses `update` if it takes TLS from waiting mail, and does not name that.
+    pub(crate) async fn check_update_for_tls(
+        &self,
+        name: &str,
+        update: &SettingsPatch,
+    ) -> Result<(), OperationError> {
+        if !update.replace && !update.names_main() {
+            return Ok(());
+        }
+        let route = self.preview_route(name, update).await?;
+        if update.tls.is_none() {
+            self.refuse_lower_policy(name, route.tls).await?;
+        }
+        if update.named.contains_key("tls_partners") {
+            Ok(())
+        } else {
+            self.refuse_lost_partners(name, Some(&route)).await
+        }
+    }
+
+    /// The same for the changes of a file, in which a default cannot be told from a missing line.
+    pub(super) async fn check_file_for_tls(
         &self,
         routes: &BTreeMap<String, (LogIndex, RouteChange)>,
     ) -> Result<(), OperationError> {
         for (name, (_, change)) in routes {
-            if matches!(change, RouteChange::Set(route) if route.tls == TlsPolicy::default() && route.alias_of.is_none())
-                && let Some(policy) = self.policy_of_waiting_mail(name).await
-            {
+            let route = if let RouteChange::Set(route) = change { Some(route) } else { None };
+            let own = route.filter(|it| it.alias_of.is_none());
+            if let Some(route) = route.filter(|it| own.is_none() || it.tls == TlsPolicy::default()) {
+                self.refuse_lower_policy(name, route.tls).await?;
+            }
+            if own.is_none_or(|it| it.tls_partners.iter().next().is_none()) {
+                self.refuse_lost_partners(name, route).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn refuse_lower_policy(&self, name: &str, new: TlsPolicy) -> Result<(), OperationError> {
+        let is_lower = |old: &TlsPolicy| *old != new && !matches!(new, TlsPolicy::Verify | TlsPolicy::Dane);
+        let Some(old) = self.policy_of_waiting_mail(name).await.filter(is_lower) else { return Ok(()) };
+        Err(OperationError::Refused(format!(
+            "mail waits for {name} that was accepted under `tls = \"{}\"`: keep that policy, or lower it first with \
+             `route set {name} --tls {}`",
+            old.word(),
+            new.word()
+        )))
+    }
+
+    /// Refuses to replace the route `name` by `new` while mail waits for a partner that it would lose.
+    pub(super) async fn refuse_lost_partners(
+        &self,
+        name: &str,
+        new: Option<&DomainSettings>,
+    ) -> Result<(), OperationError> {
+        let old = lock(&self.queue)
+            .routes()
+            .get(name)
+            .and_then(|entry| entry.route.as_ref())
+            .map(|it| it.tls_partners.clone());
+        let lost = old
+            .iter()
+            .flat_map(TlsPartners::iter)
+            .filter(|partner| new.is_none_or(|it| it.tls_partners.covering(partner).is_none()));
+        for partner in Vec::from_iter(lost) {
+            let is_covered =
+                |domain: &str| old.as_ref().is_some_and(|all| all.covering(domain) == Some(partner));
+            let waits_here = lock(&self.queue).backlog().domains().any(|(domain, _)| is_covered(domain));
+            if waits_here || self.may_wait_elsewhere(MailCall::OfDomain(partner.into())).await {
                 return Err(OperationError::Refused(format!(
-                    "mail waits for {name} that was accepted under `tls = \"{}\"`: add that line, or lower the policy \
-                     first with `route set {name} --tls opportunistic`",
-                    policy.word()
+                    "mail waits for {partner}, a TLS partner of {name}, and could go unencrypted: keep that partner, or \
+                     drop it first with `route set {name} --tls-partners`"
                 )));
             }
         }
         Ok(())
+    }
+
+    /// A silent datacenter may have such mail.
+    async fn may_wait_elsewhere(&self, call: MailCall) -> bool {
+        !self.count_elsewhere(call).await.is_ok_and(|counts| counts[0] == 0)
     }
 
     async fn policy_of_waiting_mail(&self, name: &str) -> Option<TlsPolicy> {
@@ -66,8 +133,6 @@ impl Operations {
         } else {
             (self.count_waiting_here(name).await, MailCall::OfDomain(name.into()))
         };
-        // A silent datacenter may have such mail.
-        let waits = here > 0 || !self.count_elsewhere(elsewhere).await.is_ok_and(|counts| counts[0] == 0);
-        waits.then_some(policy)
+        (here > 0 || self.may_wait_elsewhere(elsewhere).await).then_some(policy)
     }
 }

@@ -409,6 +409,7 @@ impl Operations {
                 waiting => return Err(mail_waits(&domain, waiting)),
             }
         }
+        self.refuse_lost_partners(&domain, None).await?;
         self.note_tls_before_hold(&[&domain]).await?;
         if !self.change_route(&domain, RouteChange::Hold, Some(entry.made_by), Fence::Any).await? {
             return Err(changed_meanwhile(&domain));

@@ -129,7 +129,7 @@ impl Operations {
         }
         super::aliases::complete(&lock(&self.queue), &mut change)?;
         self.refuse_if_mail_waits(&change.routes).await?;
-        self.refuse_forgotten_tls(&change.routes).await?;
+        self.check_file_for_tls(&change.routes).await?;
         if dry_run {
             return self.configure_command(change).map(drop);
         }

@@ -72,7 +72,7 @@ impl ForkStatus {
         let refused = cluster.refused_leader().map(|leader| {
             format!(
                 "its history differs from that of node {leader}, which it does not follow; it keeps its files. \
-                 If a clone of a node is running, stop that"
+                 If a clone of a node is running, stop that, and save its mail with `holdfast store export`"
             )
         });
         let old_log = self.has_old_log().then(|| "it keeps the log of a history that gave way".to_string());

@@ -111,7 +111,9 @@ impl Survivor {
             ),
             (error, _) => error.into(),
         })?;
-        let log = log.with_context(|| format!("{dir}: holds no readable log; name a node's data_dir"))?;
+        let log = log.with_context(|| {
+            format!("{dir}: holds no readable log; name a node's data_dir, or a folder fork-ID in it")
+        })?;
         let mut survivor = Survivor {
             log: Arc::new(log),
             queue: Queue::default(),

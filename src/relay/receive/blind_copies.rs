@@ -1,23 +1,17 @@
 //! Pure. Removes `Bcc` and `Resent-Bcc` from the mail of clients that may relay (RFC 5322 §3.6.3).
 //!
-//! A field that a signature covers stays, as in a forwarded message.
+//! A field that a signature covers stays, as in a forwarded message. So does one behind the first
+//! 256 KiB of a header, which have left memory by then.
 
 use holdfast_authentication::header::Header;
-
-use super::received_header::begins_with_body;
 
 const NAMES: [&str; 2] = ["Bcc", "Resent-Bcc"];
 
 /// Returns the length of the fields with which `message` begins, and what is left of them.
 /// `None` if there is nothing to remove.
 pub fn without_blind_copies(message: &[u8]) -> Option<(usize, Vec<u8>)> {
-    let lines = || {
-        // The line of an mbox, or a byte order mark, is no reason to show what follows.
-        let is_of_header = |(number, line): &(usize, &[u8])| {
-            *line != b"\r\n" && (*number == 0 || matches!(line[0], b' ' | b'\t') || !begins_with_body(line))
-        };
-        message.split_inclusive(|byte| *byte == b'\n').enumerate().take_while(is_of_header).map(|it| it.1)
-    };
+    // A faulty line does not end the search, because recipients would see what follows it as text.
+    let lines = || message.split_inclusive(|byte| *byte == b'\n').take_while(|line| *line != b"\r\n");
     lines().find_map(blind_name)?;
     let length = lines().map(<[u8]>::len).sum();
     let header = Header::parse(&message[..length]);
@@ -56,7 +50,7 @@ fn only_the_unsigned_blind_fields_of_the_header_go() {
         ("DKIM-Signature: h=from\nBcc: b\nFrom: a\n", Some("DKIM-Signature: h=from\nFrom: a\n")),
         ("DKIM-Signature: v=1; h=bcc:\n from\nBcc: b\nFrom: a\n", None),
         ("X-Bcc: b\nSubject: a\n Bcc: c\n\n", None),
-        ("Subject: a\nText without an empty line\nBcc: b\n", None),
+        ("Subject: a\nno colon\nBcc: b\n", Some("Subject: a\nno colon\n")),
         ("\nBcc: b\n", None),
         ("", None),
     ] {

@@ -135,8 +135,10 @@ impl<'a> SessionLoop<'a> {
             if self.client.has_lost_right(self.context) {
                 // Cause: A reload has withdrawn the client's login, key or network. Remedy: None. Its
                 // next session is judged by the new settings.
-                let text =
-                    format!("{} Error: a right of this session has ended", self.context.settings.hostname);
+                let text = format!(
+                    "{} Error: your login, key or network has been withdrawn",
+                    self.context.settings.hostname
+                );
                 return self.close_with(Reply::new(421, "4.7.1", &text)).await.map(drop);
             }
             // Throttle first, so that the reply to an accepted message is never delayed.

@@ -506,7 +506,7 @@ impl IncomingMessage {
         if client.has_lost_right(context) {
             // Cause: A reload has withdrawn the client's right while it was sending. Remedy: None.
             // Its next session is judged by the new settings.
-            self.refuse(Reply::new(451, "4.7.1", "Error: a right of this session has ended"));
+            self.refuse(Reply::new(450, "4.7.0", "Error: your login, key or network has been withdrawn"));
         }
         let refusal = match std::mem::replace(&mut self.stage, Stage::Buffering) {
             Stage::Buffering => unreachable!("`read` identifies a message whose data has ended"),

@@ -19,7 +19,9 @@ pub(super) fn check(config: &Config, findings: &mut Findings) {
         Ok(certificates) => check_certificates(config, &certificates, findings),
         Err(why) => findings.fail(format!("{why:#}")),
     }
-    if config.storage.key_file.as_os_str().is_empty() {
+    if let Some(why) = holdfast_node::at_rest_keys::why_lost(config) {
+        findings.fail(why);
+    } else if config.storage.key_file.as_os_str().is_empty() {
         let file = at_rest_key_file(config.node.id);
         findings.fail(format!(
             "waiting mail lies unencrypted on the disk. Beside the configuration file, run `(umask 027; openssl rand \

@@ -26,6 +26,7 @@ use holdfast_core::text::hex;
 use holdfast_tenancy::domain::Owner;
 use holdfast_tenancy::notices::postmaster;
 use holdfast_tenancy::sending::srs;
+use holdfast_tenancy::tls_memory::TlsHost;
 use holdfast_tenancy::{suspension, tls_memory, tls_partner};
 use serde::{Deserialize, Serialize};
 
@@ -188,7 +189,11 @@ fn tls_request_of(queue: &Queue, envelope: &Envelope, recipient: &Recipient) -> 
 pub fn tls_needed(queue: &Queue, envelope: &Envelope, number: u16) -> Option<TlsPolicy> {
     let recipient = &envelope.recipients[usize::from(number)];
     let name = if envelope.outgoing().is_some() { "*" } else { recipient.address.domain() };
-    match (tls_memory::mandatory_policy(queue, name), tls_request_of(queue, envelope, recipient)) {
+    let route = queue.route(name).and_then(|(_, entry)| entry.route.as_ref());
+    let mut hosts = route.filter(|it| it.tls != TlsPolicy::None).into_iter().flat_map(|it| &it.hosts);
+    let of_hosts = hosts.any(|(host, port)| TlsHost::new(host, *port).is_known(queue));
+    let policy = tls_memory::mandatory_policy(queue, name).or(of_hosts.then_some(TlsPolicy::Require));
+    match (policy, tls_request_of(queue, envelope, recipient)) {
         (Some(TlsPolicy::Verify | TlsPolicy::Dane), _)
         | (_, TlsRequest::Partner | TlsRequest::Required | TlsRequest::Strict) => Some(TlsPolicy::Verify),
         (Some(_), _) | (_, TlsRequest::Encrypted) => Some(TlsPolicy::Require),
