@@ -12,6 +12,7 @@ use holdfast_base::config::Config;
 use holdfast_base::config::secret_file;
 use holdfast_base::tls::pem_file;
 use holdfast_storage::Keyring;
+use holdfast_storage::encryption::KeyId;
 
 /// The file of a data directory that has the path of its keys, and in a second line the id of the first.
 const PLACE_FILE: &str = "key-path";

@@ -173,7 +173,7 @@ impl ListenerFactory {
                 refusals: smtp.refusals_per_minute,
             }),
             untrusted_messages_max: config.queue.messages_max - config.queue.messages_max / 8,
-            rejected_max: config.queue.messages_max as u64 / 2,
+            messages_max: config.queue.messages_max,
             quarantine_bytes_max: config.quarantine.max_bytes.0,
             block_lists: block_lists.clone(),
             sender_checker: sender_checker.clone(),

@@ -247,7 +247,8 @@ impl Operations {
         let problems = members.iter().flat_map(|it| &it.problems).filter(is_news).map(Problem::line);
         let endings = self.endings();
         let problems = problems.chain(capacity.iter().filter_map(Capacity::problem));
-        let problems = problems.chain(ending::lines(&endings, false)).collect();
+        let problems =
+            problems.chain(ending::lines(&endings, false)).chain(self.deferred_clients()).collect();
         ClusterStatus {
             cluster_id: self.cluster_id.clone(),
             config_hash: facts.config_hash(&self.cluster.members()),

@@ -6,6 +6,7 @@ use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::quarantine::{ITEMS_MAX, ItemId, QuarantineAct};
 use holdfast_core::queue::{Command, MessageId};
 use holdfast_core::text::counted;
+use holdfast_relay::receive::policy::client_policy::has_room_for_clients;
 
 use super::context::Operations;
 use super::error::OperationError;
@@ -27,6 +28,16 @@ impl Operations {
              --state rejected`",
             counted(queue.rejected().usage(None).items, "recipient")
         ))
+    }
+
+    /// Words the problem that rejected mail leaves no room for that of clients that may relay.
+    pub(super) fn deferred_clients(&self) -> Option<String> {
+        let settings = &self.delivery.config().settings;
+        let has_room =
+            has_room_for_clients(&lock(&self.queue), settings.messages_max, settings.rejected_bytes_max);
+        let text = "clients that may relay get 452, because rejected mail has filled its room; retry or remove it: \
+                    `holdfast queue list --state rejected`";
+        (!has_room).then(|| text.into())
     }
 
     /// Acts on all rejected recipients of `domain`, or on those of `only` one message.

@@ -80,8 +80,8 @@ pub struct ListenerContext {
     /// Queue length from which clients that may not relay are deferred. One of them could otherwise
     /// fill the queue with mail for an unreachable destination.
     pub untrusted_messages_max: usize,
-    /// Rejected recipients from which clients that may relay are deferred.
-    pub rejected_max: u64,
+    /// The setting `[queue] messages_max`.
+    pub messages_max: usize,
     /// The setting `[quarantine] max_bytes`.
     pub quarantine_bytes_max: u64,
     /// DNS block lists for untrusted clients, if any are set.

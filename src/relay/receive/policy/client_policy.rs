@@ -15,6 +15,7 @@
 
 use holdfast_base::clock;
 use holdfast_base::config::OutboundTls;
+use holdfast_core::queue::Queue;
 use holdfast_core::queue::tables::mailboxes::MailboxLookup;
 use holdfast_core::queue::{DomainSettings, drill_domain, feature_level};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
@@ -48,6 +49,13 @@ fn on_plaintext(route: &DomainSettings, sender: &ReversePath) -> Option<RejectRe
         None => partners.iter().next().map(|_| RejectReason::BounceUnencrypted),
     };
     for_partner.or(route.require_sender_tls.then_some(RejectReason::Unencrypted))
+}
+
+/// False while twice as much mail is rejected as strangers' may be. Clients that may relay are then deferred.
+pub fn has_room_for_clients(queue: &Queue, messages_max: usize, quarantine_bytes_max: u64) -> bool {
+    let used = queue.rejected_usage(None);
+    used.items == 0
+        || used.items < messages_max as u64 / 2 && used.bytes < quarantine_bytes_max.saturating_mul(2)
 }
 
 impl ClientPolicy<'_> {
@@ -89,12 +97,9 @@ impl ClientPolicy<'_> {
         has_room.ok_or(RejectReason::Full)
     }
 
-    /// Defers clients that may relay while twice as much mail is rejected as strangers' may be.
     fn check_rejected_room(&self) -> Result<(), RejectReason> {
-        let used = self.context.intake.queue().rejected_usage(None);
-        let bytes_max = self.context.quarantine_bytes_max.saturating_mul(2);
-        let has_room = used.items == 0 || used.items < self.context.rejected_max && used.bytes < bytes_max;
-        has_room.ok_or(RejectReason::Full)
+        let ListenerContext { intake, messages_max, quarantine_bytes_max, .. } = self.context;
+        has_room_for_clients(&intake.queue(), *messages_max, *quarantine_bytes_max).ok_or(RejectReason::Full)
     }
 
     /// Checks a routed recipient of a client that may not relay.

@@ -11,7 +11,7 @@
 //! | `users` | accounts for AUTH |
 
 pub mod callout;
-pub(crate) mod client_policy;
+pub mod client_policy;
 pub mod dnsbl;
 pub mod greylist;
 pub mod recipient_policy;
