@@ -395,6 +395,34 @@ fn p8_a_flood_has_bounded_room_and_takes_nobodys_bounce() {
 }
 
 #[test]
+fn the_check_fails_while_rejected_mail_leaves_clients_no_room() {
+    const PROBLEM: &str = "clients that may relay get 452";
+    let server = Customer::start();
+    let nodes = start("messages_max = 20");
+    nodes.route("clinic.example", server.address());
+    server.set_refusal("RCPT", Some("550 5.7.1 not now"));
+    let mut client = application(&nodes);
+    (0..9).for_each(|_| drop(send(&mut client, "", "ann@clinic.example", "text")));
+    wait_rejected(&nodes, 9);
+    assert!(!run(&nodes, "status --check").contains(PROBLEM));
+
+    send(&mut client, "", "ann@clinic.example", "text");
+    wait_rejected(&nodes, 10);
+    wait_for("a 452", PATIENCE, || {
+        let mut client = application(&nodes);
+        client.say("MAIL FROM:<>\r\n").unwrap();
+        client.say("RCPT TO:<ann@clinic.example>\r\n").unwrap() == 452
+    });
+    let check = nodes.ask(&["status", "--check"]);
+    assert!(!check.status.success() && said(&check).contains(PROBLEM), "{}", said(&check));
+
+    server.set_refusal("RCPT", None);
+    run(&nodes, "queue retry --state rejected");
+    wait_for("a passing check", PATIENCE, || nodes.ask(&["status", "--check"]).status.success());
+    assert_eq!(server.count(), 10);
+}
+
+#[test]
 fn p1_a_directory_with_awaited_and_failed_bounces_opens() {
     if !kept::can_be_opened() {
         return;
