@@ -255,6 +255,7 @@ impl StartingNode {
             moves: Mutex::default(),
             file_addresses: std::mem::take(&mut settings.file_addresses),
             history: Arc::default(),
+            sightings: Default::default(),
             kept_bodies: Default::default(),
             forwarders: Default::default(),
             is_routine: settings.is_routine,

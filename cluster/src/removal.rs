@@ -19,9 +19,11 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use holdfast_storage::Term;
+use holdfast_storage::codec::{decode, encode};
 use holdfast_storage::disk::Disk;
 
 use crate::cluster::Cluster;
+use crate::history::lineage::Witness;
 use crate::membership::PLACEMENT_TIMEOUT;
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::{PeerRequest, PeerResponse, Standing};
@@ -74,12 +76,13 @@ pub(crate) async fn check(
     peers: &BTreeMap<u64, Peer>,
     last: Option<Term>,
 ) -> Result<(), Removal> {
+    let committed = local.history().committed();
     let mut answers = FuturesUnordered::new();
     for (id, peer) in peers {
         answers.push(async move {
-            match ask(peer, last).await {
+            match ask(peer, last, committed).await {
                 Standing::AskLeader { id, address } if !peers.contains_key(&id) => {
-                    (id, ask(&Peer::new(local.clone(), id, address), last).await)
+                    (id, ask(&Peer::new(local.clone(), id, address), last, committed).await)
                 }
                 standing => (*id, standing),
             }
@@ -114,16 +117,16 @@ pub(crate) async fn watch(
     }
 }
 
-async fn ask(peer: &Peer, last: Option<Term>) -> Standing {
-    match peer.ask(PeerRequest::Standing { last }, Vec::new(), QUERY_TIMEOUT).await {
+async fn ask(peer: &Peer, last: Option<Term>, committed: Option<Witness>) -> Standing {
+    match peer.ask(PeerRequest::Standing { last }, vec![encode(&committed).into()], QUERY_TIMEOUT).await {
         Ok((PeerResponse::Standing(standing), _)) => standing,
         // Earlier versions do not know the question.
         _ => Standing::NotRuledOut,
     }
 }
 
-/// Answers node `from`, whose last entry has the term `last`.
-pub(crate) fn answer(cluster: &Cluster, from: u64, last: Option<Term>) -> Standing {
+/// Answers node `from`, whose last entry has the term `last`. Its `committed` entry is encoded.
+pub(crate) fn answer(cluster: &Cluster, from: u64, last: Option<Term>, committed: &[u8]) -> Standing {
     if cluster.inner.fence.dropped.contains(&from) {
         return Standing::Dropped;
     }
@@ -132,6 +135,12 @@ pub(crate) fn answer(cluster: &Cluster, from: u64, last: Option<Term>) -> Standi
     }
     // The lease is read first, so the memberships are at least as new as its term.
     let leads = cluster.permit().map(|permit| permit.term());
+    if let Some(term) = leads
+        && let Ok(Some(committed)) = decode::<Option<Witness>>("committed entry", committed)
+        && !cluster.inner.local.history().contains(committed)
+    {
+        cluster.inner.local.sightings.note(from, term);
+    }
     let mut members = cluster.members();
     if members.contains_key(&from) || cluster.inner.state_machine.members().contains_key(&from) {
         return Standing::NotRuledOut;

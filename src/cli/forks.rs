@@ -21,15 +21,31 @@ pub(super) fn run(ForksOptions { acknowledge, access }: ForksOptions) -> anyhow:
     let answer = access.call(ListForks { acknowledge: acknowledge.clone() })?;
     access.show(&answer, |ForkList { forks }| match (&acknowledge, &forks[..]) {
         (Some(id), _) => println!("The report of fork {id} is acknowledged."),
-        (None, []) => {
-            println!("No node has merged a fork. `holdfast status` names one that is not merged yet.")
-        }
+        (None, []) => println!("The cluster knows of no fork."),
         (None, forks) => println!("{}", Vec::from_iter(forks.iter().map(text)).join("\n\n")),
     });
     Ok(())
 }
 
-fn text(ListedFork { id, report }: &ListedFork) -> String {
+fn text(ListedFork { id, unsaved, report }: &ListedFork) -> String {
+    let mut lines = if *unsaved { sighting_lines(id, report) } else { merge_lines(id, report) };
+    lines.push(match &report.acknowledged_by {
+        Some(operator) => format!("  Acknowledged by {operator}."),
+        None => format!("  Then run: holdfast cluster forks --acknowledge {id}"),
+    });
+    lines.join("\n")
+}
+
+fn sighting_lines(id: &str, ForkReport { node, reported_unix_s, .. }: &ForkReport) -> Vec<String> {
+    vec![
+        format!("Fork {id}: a machine that acts as node {node} has another history. Its mail is not saved."),
+        format!("  Seen: {}", rfc5322(*reported_unix_s)),
+        "  A member saves that mail by itself, once it runs and has disk space. Its report then replaces this one.".into(),
+        "  If the machine is a clone or no member, stop it, and save its mail with `holdfast store export`.".into(),
+    ]
+}
+
+fn merge_lines(id: &str, report: &ForkReport) -> Vec<String> {
     let ForkReport { node, last_shared_index, more_lost_changes, damaged, .. } = report;
     let messages = |count| counted(count, "message");
     let mut lines = vec![
@@ -71,9 +87,5 @@ fn text(ListedFork { id, report }: &ListedFork) -> String {
     if *more_lost_changes > 0 {
         lines.push(format!("    and {more_lost_changes} more, which the diagnostics of node {node} list"));
     }
-    lines.push(match &report.acknowledged_by {
-        Some(operator) => format!("  Acknowledged by {operator}."),
-        None => format!("  Then run: holdfast cluster forks --acknowledge {id}"),
-    });
-    lines.join("\n")
+    lines
 }

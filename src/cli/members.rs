@@ -66,11 +66,12 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         access: Access,
     },
-    /// Remove a node from the cluster; its mail stays on its disk
+    /// Remove a node from the cluster. If it is running, it erases its copies of the mail
     Remove {
         /// The node's id
         id: u64,
-        /// Proceed even if too few nodes would be reachable to accept mail
+        /// Proceed even if too few nodes would be reachable to accept mail, or it may have mail that
+        /// the cluster lacks
         #[arg(long)]
         force: bool,
         #[command(flatten)]

@@ -192,6 +192,9 @@ impl Cluster {
             Ruling::GiveWay => {
                 self.give_way(&Fork { shared, vote: leader.vote, committed: leader.committed })
             }
+            Ruling::Refuse if own.leaderless_for.is_none() => {
+                self.inner.local.sightings.note(leader.vote.node, own.vote.term)
+            }
             Ruling::Refuse => {}
         }
         Err(format!("node {} leads another history", leader.vote.node))

@@ -10,6 +10,7 @@
 //! | `lineage`, `random` | the marks and digests that identify entries |
 //! | `comparison` | the exchange with which a leader's connection begins; the checks of its requests |
 //! | `dispute` | which of two histories gives way |
+//! | `sightings` | the machines that were seen with another history |
 //! | `set_aside` | the files of a history that gave way |
 
 pub(crate) mod comparison;
@@ -17,3 +18,4 @@ pub(crate) mod dispute;
 pub(crate) mod lineage;
 pub(crate) mod random;
 pub(crate) mod set_aside;
+pub(crate) mod sightings;

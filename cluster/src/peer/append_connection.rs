@@ -106,6 +106,9 @@ impl AppendConnection {
             let history = self.local.history();
             theirs.filter(|it| !history.contains(*it)).map(|_| history.lineage())
         };
+        if lacking.is_some() {
+            self.local.sightings.note(self.target, vote.term);
+        }
         // It leaves with the first append.
         self.out.put(GREETING, &lacking, Vec::new());
         Ok(lacking.is_some())
@@ -159,12 +162,18 @@ impl AppendConnection {
         let frame =
             timeout_at(deadline.into(), self.reader.next()).await.map_err(|_| "no answer to an append")??;
         self.may_omit_bodies = frame.id == OMITS_BODIES;
+        let sent = self.unanswered.answer().ok_or("an answer without a request")?;
         let answer = match frame.head("append answer").map_err(|e| e.to_string())? {
             AppendAnswer::Durable(at) => Ok(at.map(log_id)),
             AppendAnswer::Conflict(at) => Err(AppendError::Conflict { log_id: log_id(at), hint: None }),
+            // A later vote for this node went to its clone. Raft would take it for its own, and go on leading.
+            AppendAnswer::HigherVote(Vote { term, node, .. })
+                if node == self.local.id && term > sent.term =>
+            {
+                Err(AppendError::HigherVote(raft_vote(&Vote { term, node: self.target, committed: false })))
+            }
             AppendAnswer::HigherVote(vote) => Err(AppendError::HigherVote(raft_vote(&vote))),
         };
-        let sent = self.unanswered.answer().ok_or("an answer without a request")?;
         let now = clock::now();
         self.waiting_since = now;
         // A conflict counts too, because the follower renews its promise before it compares logs.

@@ -20,6 +20,7 @@ use super::outbox::Outbox;
 use super::tls::{PeerTls, node_name};
 use crate::election_backoff::ElectionBackoff;
 use crate::history::lineage::History;
+use crate::history::sightings::Sightings;
 use crate::limits::{
     CONNECT_TIMEOUT, FILE_ADDRESS_DELAY, REQUEST_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT,
 };
@@ -50,6 +51,7 @@ pub(crate) struct LocalNode {
     pub(crate) file_addresses: BTreeMap<u64, String>,
     /// The marks and digests of this node's log.
     pub(crate) history: Arc<Mutex<History>>,
+    pub(crate) sightings: Sightings,
     pub(crate) kept_bodies: KeptBodies,
     pub(crate) forwarders: Forwarders,
     /// See [`crate::ClusterSettings::is_routine`].

@@ -48,7 +48,7 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
             encode(&cluster.inner.local.shared_settings).into(),
         ),
         (PeerRequest::Standing { last }, _) => {
-            plain(PeerResponse::Standing(removal::answer(cluster, from, last)))
+            plain(PeerResponse::Standing(removal::answer(cluster, from, last, &raw)))
         }
         (PeerRequest::HasAll(last), Some(_)) => {
             let has_entry = cluster.inner.local.history().contains(last);

@@ -8,12 +8,15 @@ use std::time::Duration;
 use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::run::nodes::{Nodes, binary};
+use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{files_contain, wait_for, waited};
 use serde_json::Value;
 
+use crate::common::tools::{assert_fails, run};
+
 const PATIENCE: Duration = Duration::from_secs(120);
+const UNSAVED: &str = "may have mail that the cluster lacks";
 
 /// Sends `count` messages, of which the last has several pieces.
 fn send(nodes: &Nodes, id: u64, recipient: &str, prefix: &str, count: usize) -> Vec<Sent> {
@@ -62,7 +65,8 @@ fn reports(nodes: &Nodes, ids: &[u64]) -> Vec<Value> {
     wait_for("the reports of the fork", PATIENCE, || {
         let answer = serde_json::from_slice::<Value>(&nodes.ask(&["cluster", "forks", "--json"]).stdout);
         all = answer.ok().and_then(|it| it["forks"].as_array().cloned()).unwrap_or_default();
-        all.len() == ids.len() && ids.iter().all(|id| old_log_files(nodes, *id).is_empty())
+        let is_merged = all.iter().all(|it| it["unsaved"].is_null());
+        is_merged && all.len() == ids.len() && ids.iter().all(|id| old_log_files(nodes, *id).is_empty())
     });
     all
 }
@@ -152,6 +156,10 @@ fn p9_a_merge_survives_a_kill_at_each_stage_and_repeats_no_settled_mail() {
             said[returned..].contains(line) && said.len() > before || said.contains("gave way is erased")
         });
         nodes.kill(3);
+        if !nodes.stderr(3)[returned..].contains("serving") {
+            wait_for("the sighting", PATIENCE, || run(&nodes, "status --check").contains(UNSAVED));
+            assert_fails(&nodes.ask(&["cluster", "remove", "3"]), UNSAVED);
+        }
     }
     nodes.start(3);
     let [report] = &reports(&nodes, &[3])[..] else { unreachable!() };
@@ -259,6 +267,34 @@ fn p9_two_intact_nodes_of_five_save_their_mail_once() {
     nodes.wait_drained(PATIENCE);
     assert_eq!(customer.count(), history.len());
     judge(&history, &customer.taken()).assert_good();
+}
+
+#[test]
+fn p9_the_mail_of_a_node_that_the_restored_cluster_has_removed_is_not_forgotten() {
+    let customer = Customer::start();
+    customer.set_down(true);
+    let mut nodes = Nodes::start_all(customer.address());
+    copy(&mut nodes, &[1, 2]);
+    let history = send(&nodes, 3, "r", "only-here", 5);
+    nodes.route("later.example", customer.address());
+    wait_for("the third copy", PATIENCE, || files_contain(&nodes.data(3), b"later.example"));
+    nodes.kill_all();
+
+    put_back(&nodes, &[1, 2]);
+    [1, 2].iter().for_each(|id| nodes.start(*id));
+    nodes.insist(&["cluster", "remove", "3"]);
+    assert!(!run(&nodes, "status --check").contains(UNSAVED));
+    nodes.start(3);
+    wait_for("the sighting", PATIENCE, || run(&nodes, "status --check").contains(UNSAVED));
+    nodes.kill(3);
+    assert_fails(&nodes.ask(&["status", "--check"]), UNSAVED);
+    assert!(run(&nodes, "cluster forks").contains("store export"));
+
+    customer.set_down(false);
+    holdfast(&["store", "export", nodes.data(3).to_str().unwrap(), "--send-to", customer.address()]);
+    assert_eq!(customer.count(), history.len());
+    nodes.insist(&["cluster", "forks", "--acknowledge", "3"]);
+    wait_for("the end of the problem", PATIENCE, || !run(&nodes, "status --check").contains(UNSAVED));
 }
 
 #[test]

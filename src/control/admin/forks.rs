@@ -33,6 +33,9 @@ pub struct ForkList {
 pub struct ListedFork {
     /// Its id, which is also in the name of the old log's folder.
     pub id: String,
+    /// True if the node's mail is not saved. Only the node and the time of the report then count.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unsaved: bool,
     /// Its content.
     #[serde(flatten)]
     pub report: ForkReport,
@@ -58,6 +61,7 @@ impl Operation for ListForks {
             let queue = lock(&operations.queue);
             let listed = |(id, report): (u64, &ForkReport)| ListedFork {
                 id: format!("{id:016x}"),
+                unsaved: report.is_sighting(id),
                 report: report.clone(),
             };
             let mut forks = Vec::from_iter(queue.forks().reports().map(listed));

@@ -168,6 +168,12 @@ impl Operations {
     /// # Errors
     /// If the membership change is refused or does not finish.
     pub async fn remove_member(&self, id: u64, force: bool) -> Result<(), OperationError> {
+        if !force && lock(&self.queue).forks().awaits_mail_of(id) {
+            return Err(OperationError::Refused(format!(
+                "node {id} may have mail that the cluster lacks: see `holdfast cluster forks`. --force removes it all \
+                 the same"
+            )));
+        }
         // A former leader can commit its last results only while it is a member.
         let deadline = clock::after(HAND_OFFS_TIMEOUT);
         let mut applied = self.cluster.applied();

@@ -90,6 +90,26 @@ fn a_report_stays_until_a_month_after_its_acknowledgment() {
 }
 
 #[test]
+fn p9_a_sighting_lasts_until_its_node_reports_or_an_operator_has_read_it() {
+    let sighting = || ForkStep::Report(3, ForkReport { node: 3, ..ForkReport::default() });
+    let read = |id| ForkStep::Acknowledge(id, "ann".into());
+    let mut world = world();
+    for (step, is_awaited) in [
+        (sighting(), true),
+        (ForkStep::Report(9, ForkReport { node: 2, ..report() }), true),
+        (read(3), false),
+        (sighting(), true),
+        (ForkStep::Report(5, report()), false),
+        (sighting(), false),
+        (read(5), false),
+        (sighting(), true),
+    ] {
+        world.apply(Command::Fork { step: step.clone() }, 0);
+        assert_eq!(world.queue.forks().awaits_mail_of(3), is_awaited, "after {step:?}");
+    }
+}
+
+#[test]
 fn each_term_notes_the_mail_that_it_found() {
     let mut world = world();
     world.accept(1, 1);

@@ -15,11 +15,13 @@
 //! | `mail`, `results` | the first two steps |
 //! | `shared` | the point of the fork |
 //! | `lost_changes` | the changes of settings that only the old history has |
+//! | `sightings` | the record, in the cluster's history, of machines that have another |
 
 mod lost_changes;
 mod mail;
 mod results;
 mod shared;
+mod sightings;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -77,7 +79,13 @@ impl ForkStatus {
         });
         let old_log = self.has_old_log().then(|| "it keeps the log of a history that gave way".to_string());
         let reports = queue.forks().reports().filter(|(_, it)| it.acknowledged_by.is_none());
-        let reports = reports.filter(|_| cluster.leading().is_some()).map(|(_, it)| {
+        let reports = reports.filter(|_| cluster.leading().is_some()).map(|(id, it)| {
+            if it.is_sighting(id) {
+                return format!(
+                    "the history has forked: a machine that acts as node {id} may have mail that the cluster \
+                     lacks; run `holdfast cluster forks`"
+                );
+            }
             format!(
                 "the history has forked: {} saved from node {}{}; run `holdfast cluster forks`",
                 counted(it.saved, "message"),
@@ -89,7 +97,7 @@ impl ForkStatus {
     }
 }
 
-/// Starts the job if this node has set a log aside. Only a start does that.
+/// Begins to record sightings, and starts the job if this node has set a log aside. Only a start does that.
 ///
 /// # Errors
 /// If the data directory cannot be listed.
@@ -99,6 +107,8 @@ pub(super) fn start(
     log: &Arc<MailLog>,
     background: &Background,
 ) -> anyhow::Result<ForkStatus> {
+    let record = sightings::record(cluster.clone(), intake.clone());
+    tokio::spawn(background.guard("fork_sightings", Box::pin(record)));
     let has_old_log = !cluster.set_aside_logs().context("listing the data directory")?.is_empty();
     let status = ForkStatus { has_old_log: Arc::new(has_old_log.into()) };
     if has_old_log {
@@ -191,7 +201,8 @@ impl Merge {
         report.lost_changes.truncate(LOST_CHANGES_MAX);
         report.reported_unix_s = clock::unix_s();
         // The old history may have unread reports of earlier forks. The own one ends the merge.
-        let unread = survivor.queue.forks().reports().filter(|(_, it)| it.acknowledged_by.is_none());
+        let unread = survivor.queue.forks().reports();
+        let unread = unread.filter(|(id, it)| it.acknowledged_by.is_none() && !it.is_sighting(*id));
         let reports = Vec::from_iter(
             unread.chain([(old.id, &report)]).map(|(id, it)| ForkStep::Report(id, it.clone())),
         );

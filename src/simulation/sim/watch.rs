@@ -51,6 +51,9 @@ impl Watch {
                     "at {now:?}: node {id} refuses node {leader}, although no disk went back"
                 ));
             }
+            if let Some((_, report)) = lock(&running.queue).forks().reports().next() {
+                return Err(format!("at {now:?}: node {id} has {report:?}, although no disk went back"));
+            }
             if let Some(term) = leads {
                 let is_new =
                     ledger.succession.leads(*id, term).map_err(|why| format!("at {now:?}: {why}"))?;

@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | term | so many messages waited when a leader began | after [`TERMS_MAX`] later ones |
 //! | report | what a node saved from a history that gave way, and what was lost | 30 days after its acknowledgment |
+//! | sighting | a machine has another history, and has not handed it over. It is a report with its node's id | with that node's report, or as a report is |
 //! | saved | a message of such a history is in the queue, or has been | after 30 days |
 //!
 //! Saved mail gets a new id, because the cluster could still issue its old one. Its [`Origin`]
@@ -92,10 +93,17 @@ pub struct ForkReport {
     pub acknowledged_by: Option<String>,
 }
 
+impl ForkReport {
+    /// True if the report with this `id` is a sighting, of which only the node and the time count.
+    pub fn is_sighting(&self, id: u64) -> bool {
+        id == self.node
+    }
+}
+
 /// A change of the table. The order of variants and fields is part of the log format.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum ForkStep {
-    /// Adds the report with this id, unless it is there.
+    /// Adds the report with this id unless it is there, or a sighting unless its node has an unread report.
     Report(u64, ForkReport),
     /// Records that an operator has read the report with this id.
     Acknowledge(u64, String),
@@ -167,6 +175,16 @@ impl Forks {
         self.reports.entries().iter().map(|(id, row)| (*id, &row.report))
     }
 
+    /// True if a report or a sighting of `node` is not acknowledged.
+    pub fn has_unread(&self, node: u64) -> bool {
+        self.reports().any(|(_, it)| it.node == node && it.acknowledged_by.is_none())
+    }
+
+    /// True if a sighting of `node` is not acknowledged.
+    pub fn awaits_mail_of(&self, node: u64) -> bool {
+        self.reports.entries().get(&node).is_some_and(|row| row.report.acknowledged_by.is_none())
+    }
+
     /// Returns the first command of the first term after entry `index`, with the number of messages
     /// that waited then; `None` if there is none, or it may have been forgotten.
     pub fn next_term(&self, index: LogIndex) -> Option<(LogIndex, u64)> {
@@ -207,8 +225,14 @@ impl Table for Forks {
 
     fn apply(&mut self, _: LogIndex, now: ClusterTime, (step,): (ForkStep,)) -> CommandResult {
         match step {
+            ForkStep::Report(id, report) if report.is_sighting(id) => {
+                if !self.has_unread(report.node) {
+                    self.reports.insert(id, ReportRow { report, until: NEVER });
+                }
+            }
             ForkStep::Report(id, report) => {
                 if !self.reports.entries().contains_key(&id) {
+                    self.reports.remove(report.node);
                     self.reports.insert(id, ReportRow { report, until: NEVER });
                 }
             }

@@ -504,6 +504,8 @@ fn fork(world: &mut World, place: u64) -> Result<(), String> {
     wait(world, 6000, 12_000)?;
     world.boot(intact);
     world.wait_until(60 * SECOND, "the report of the fork", |world| {
-        world.running().get(&intact).is_some_and(|node| lock(&node.queue).forks().reports().next().is_some())
+        let has_report =
+            |queue: &holdfast_core::queue::Queue| queue.forks().reports().any(|(id, it)| !it.is_sighting(id));
+        world.running().get(&intact).is_some_and(|node| has_report(&lock(&node.queue)))
     })
 }

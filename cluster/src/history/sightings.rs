@@ -1,0 +1,45 @@
+//! Tells the layers above of each machine that has another history, so that the cluster can record it.
+//!
+//! Such a machine may never hand its mail over: it may be a clone, lack disk space, or be no member.
+//!
+//! | who sees it | how |
+//! | --- | --- |
+//! | a leader | it lacks the committed entry in a follower's greeting, or in a question about membership |
+//! | a node that has a quorum | it refuses a leader of another history |
+//!
+//! A deposed leader lacks committed entries too. So a sighting counts only if its record is
+//! committed in the term in which it was made.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use holdfast_storage::Term;
+use tokio::sync::Notify;
+
+use crate::cluster::Cluster;
+use crate::sync::lock;
+
+/// The sightings that were not taken yet.
+#[derive(Default)]
+pub(crate) struct Sightings {
+    terms: Mutex<BTreeMap<u64, Term>>,
+    added: Notify,
+}
+
+impl Sightings {
+    /// Notes that a machine which acts as `node` has entries that the leader of `term` lacks.
+    pub(crate) fn note(&self, node: u64, term: Term) {
+        lock(&self.terms).insert(node, term);
+        self.added.notify_one();
+    }
+}
+
+impl Cluster {
+    /// Waits for machines that seem to have another history. Returns their nodes, each with the term
+    /// in which a record of that must be committed.
+    pub async fn sightings(&self) -> BTreeMap<u64, Term> {
+        let sightings = &self.inner.local.sightings;
+        sightings.added.notified().await;
+        std::mem::take(&mut lock(&sightings.terms))
+    }
+}
