@@ -118,16 +118,20 @@ fn a_tls_partner_gets_nothing_in_the_domains_name_in_plaintext() {
     nodes.route("*", world.address());
     nodes.set_route("clinic.example", &["--to", NOWHERE, "--tls-partners", "lab.example"]);
     let to = &["kim@lab.example"];
-    for (sender, author) in
-        [("", ANN), ("root", ANN), ("app@web1.clinic.example", "app"), ("b@esp.example", ANN)]
-    {
+    for (sender, author) in [
+        ("", ANN),
+        ("root", ANN),
+        ("app@web1.clinic.example", "app"),
+        ("b@esp.example", ANN),
+        ("b@esp.example", "b@esp.example, ann@clinic.example"),
+    ] {
         send(client(&nodes), sender, to, &letter(author));
     }
     let mut cron = client(&nodes);
     assert_eq!(cron.say("EHLO web1.clinic.example\r\n").unwrap(), 250);
     send(cron, "root", to, "From: root\r\n\r\ntext\r\n");
     send(client(&nodes), "eve@other.example", to, &letter("eve@other.example"));
-    wait_for("the other domain's mail", TIMEOUT, || nodes.queued() == Some(5) && world.count() > 0);
+    wait_for("the other domain's mail", TIMEOUT, || nodes.queued() == Some(6) && world.count() > 0);
     wait_said(&nodes, "queue shape", "TLS partner");
     assert_fails(&nodes.ask(&["route", "check", "lab.example"]), "TLS partner");
     let file = nodes.dir().join("routes.toml");
@@ -294,6 +298,38 @@ fn a_receipt_names_only_those_asked_for_and_admits_to_one_machine() {
             said(&verified)
         );
     }
+}
+
+#[test]
+fn no_header_is_long_enough_to_carry_a_blind_copy() {
+    let server = Customer::start();
+    let nodes = start(|text| text);
+    nodes.route("clinic.example", server.address());
+    let mut client = client(&nodes);
+    for line in ["MAIL FROM:<>\r\n", "RCPT TO:<ann@clinic.example>\r\n", "DATA\r\n"] {
+        assert!(client.insist(line).unwrap() < 400);
+    }
+    let others = " somebody@clinic.example,\r\n".repeat(30_000);
+    assert_eq!(client.say(&format!("To:{others}Bcc: pat@private.example\r\n\r\n.\r\n")).unwrap(), 552);
+    send(client, "", &[ANN], &format!("Subject: no empty line\r\n{}", "a line of a log\r\n".repeat(30_000)));
+    wait_for("the script's mail", TIMEOUT, || server.count() == 1);
+}
+
+#[test]
+fn the_evidence_of_a_plain_relay_counts_reads_and_names_the_domains_of_plaintext() {
+    let server = Customer::start();
+    let nodes = start(|text| text);
+    nodes.route("clinic.example", server.address());
+    send(client(&nodes), ANN, &[ANN], &letter(ANN));
+    nodes.wait_drained(TIMEOUT);
+    let out = nodes.dir().join("evidence");
+    wait_for("the reads and the hop", TIMEOUT, || {
+        drop(fs::remove_dir_all(&out));
+        nodes.insist(&["evidence", "--out", out.to_str().unwrap()]);
+        let text = |name| fs::read_to_string(out.join(name)).unwrap_or_default();
+        !text("evidence.json").contains("The records have 0 reads")
+            && text("hops-in-the-clear.csv").contains("\"delivered\",\"clinic.example\"")
+    });
 }
 
 #[test]

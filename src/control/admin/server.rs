@@ -113,7 +113,7 @@ async fn serve(
     // A store's own copy is no look.
     let person = operator.as_ref().filter(|it| it.role != Role::Logs);
     let mut watcher =
-        person.zip(request.as_ref().ok()).and_then(|(it, request)| operations.watch(it, &request.name()));
+        person.zip(request.as_ref().ok()).map(|(it, request)| operations.watch(it, &request.name()));
     let answer = async {
         let result = match (&operator, request) {
             (None, Ok(Request::PeerView(_))) if is_member() => {
@@ -196,7 +196,7 @@ fn metrics_response(operations: &Operations, operator: Option<&Operator>, reques
             if operator.map_or(operations.admits_us_persons_only(), |it| it.role < Role::Read) {
                 return metrics::without_domains(&all);
             }
-            operator.and_then(|it| operations.watch(it, "metrics")).iter_mut().for_each(|it| it.read(&all));
+            operator.into_iter().for_each(|it| operations.watch(it, "metrics").read(&all));
             all
         }),
     }

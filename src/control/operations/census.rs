@@ -56,6 +56,9 @@ pub(crate) struct Census {
     /// The members whose part of `uptime` is missing.
     #[serde(default)]
     pub(crate) without_uptime: Vec<u64>,
+    /// For the other members, the time before which they took no mail.
+    #[serde(default)]
+    pub(crate) began: BTreeMap<u64, Time>,
     pub(crate) drills: Vec<DrillRecord>,
     /// The time of the audit log's first record and the hash of its last, or its fault.
     pub(crate) chain: Result<Option<(Time, String)>, String>,
@@ -126,7 +129,9 @@ impl Operations {
             self.question_to_node(*node, &Question::Uptime)
         })
         .await;
-        for (_, runs) in asked.answers(|node, _| without_uptime.push(node)) {
+        let mut began = BTreeMap::new();
+        for (node, runs) in asked.answers(|node, _| without_uptime.push(node)) {
+            began.insert(node, runs.0.first().map_or(clock::wall().into(), |run| Time(run.0 * 1000)));
             uptime.merge(&runs);
         }
         let measured = if terms.reads_journals { self.measure(terms, answering).await } else { None };
@@ -158,6 +163,7 @@ impl Operations {
             erase_within_ms: self.erase_within_ms(),
             uptime,
             without_uptime,
+            began,
             drills,
             chain,
             acts,

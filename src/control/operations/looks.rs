@@ -46,8 +46,8 @@ impl Operations {
         open < all
     }
 
-    /// Returns the reader of an answer to `operator`; `None` while no customer has a domain.
-    pub fn watch(&self, operator: &Operator, command: &str) -> Option<Watcher<'_>> {
+    /// Returns the reader of an answer to `operator`.
+    pub fn watch(&self, operator: &Operator, command: &str) -> Watcher<'_> {
         let Operator { name, role, us_person, .. } = operator;
         let look = Look {
             operator: name.clone(),
@@ -56,15 +56,18 @@ impl Operations {
             command: command.into(),
             customer: None,
         };
-        Owner::exists(&lock(&self.queue)).then(|| Watcher { operations: self, look, known: BTreeSet::new() })
+        Watcher { operations: self, look, known: BTreeSet::new() }
     }
 }
 
 impl Watcher<'_> {
-    /// Journals the customers that `text` names, before it is sent.
+    /// Journals the read, and the customers that `text` names, before it is sent.
     pub fn read(&mut self, text: &str) {
         if self.known.insert(String::new()) {
             self.note(None);
+        }
+        if !Owner::exists(&lock(&self.operations.queue)) {
+            return;
         }
         for word in text
             .split(|c: char| !c.is_ascii_alphanumeric() && c != '.' && c != '-')

@@ -1,9 +1,10 @@
 //! Pure. Removes `Bcc` and `Resent-Bcc` from the mail of clients that may relay (RFC 5322 §3.6.3).
 //!
-//! A field that a signature covers stays, as in a forwarded message. So does one behind the first
-//! 256 KiB of a header, which have left memory by then.
+//! A field that a signature covers stays, as in a forwarded message.
 
 use holdfast_authentication::header::Header;
+
+use super::received_header::begins_with_body;
 
 const NAMES: [&str; 2] = ["Bcc", "Resent-Bcc"];
 
@@ -24,6 +25,12 @@ pub fn without_blind_copies(message: &[u8]) -> Option<(usize, Vec<u8>)> {
         !is_removed
     });
     Some((length, Vec::from_iter(kept).concat())).filter(|(_, kept)| kept.len() < length)
+}
+
+/// True if the `start` of a message has nothing but fields, so that a blind one may follow.
+pub fn is_all_header(start: &[u8]) -> bool {
+    let mut whole_lines = start.split_inclusive(|byte| *byte == b'\n').rev().skip(1);
+    whole_lines.all(|line| matches!(line[0], b' ' | b'\t') || line != b"\r\n" && !begins_with_body(line))
 }
 
 fn blind_name(line: &[u8]) -> Option<&'static str> {
@@ -59,5 +66,17 @@ fn only_the_unsigned_blind_fields_of_the_header_go() {
             (String::from_utf8(kept).unwrap() + &message[length..]).replace("\r\n", "\n")
         });
         assert_eq!(changed.as_deref(), expected, "{message}");
+    }
+}
+
+#[test]
+fn a_header_goes_on_until_a_line_that_is_no_field() {
+    for (start, goes_on) in [
+        ("To: a,\r\n b,\r\n c", true),
+        ("To: a\r\nCc", true),
+        ("To: a\r\n\r\nCc: b", false),
+        ("Subject: a\r\nsome text\r\nCc: b", false),
+    ] {
+        assert_eq!(is_all_header(start.as_bytes()), goes_on, "{start}");
     }
 }

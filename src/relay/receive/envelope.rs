@@ -83,7 +83,8 @@ fn sent_as(context: &ListenerContext, transaction: &Transaction, header: &Messag
     // `<>` and `root` name no domain, so the client's own name stands for one.
     let lacks_domain = sender.is_none_or(|it| it.eq_ignore_ascii_case(&context.settings.hostname));
     let client = lacks_domain.then(|| format!("x@{}", transaction.helo.0));
-    let named = header.author.iter().chain(&client).filter_map(|it| Mailbox::parse_international(it).ok());
+    let named = header.author.iter().chain(&header.coauthors).chain(&client);
+    let named = named.filter_map(|it| Mailbox::parse_international(it).ok());
     named.map(|it| it.domain().to_owned()).filter(|it| it.contains('.') && Some(&**it) != sender).collect()
 }
 

@@ -34,7 +34,7 @@ use tokio::time::timeout;
 use tracing::Instrument;
 
 use super::accept_log::{add_acknowledgement, add_arrival};
-use super::blind_copies::without_blind_copies;
+use super::blind_copies::{is_all_header, without_blind_copies};
 use super::client::{Client, SessionResult};
 use super::content_checks::{CheckedContent, ContentChecks};
 use super::context::ListenerContext;
@@ -389,7 +389,11 @@ impl IncomingMessage {
         let is_submitted = client.submits(context, &self.transaction);
         let may_be_signed = domain_signature::is_possible(context, client, &self.transaction);
         let may_relay = is_submitted || client.may_relay_in(context, &self.transaction);
+        let goes_on = self.buffer.needs_cut();
         let (bytes, _) = self.buffer.clients_bytes();
+        if may_relay && goes_on && is_all_header(bytes) {
+            header_end(bytes)?;
+        }
         if let Some((length, fields)) = may_relay.then(|| without_blind_copies(bytes)).flatten() {
             // The field may go on beyond the bytes that have come.
             if length == bytes.len() {

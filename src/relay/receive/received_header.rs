@@ -78,6 +78,9 @@ pub fn begins_with_body(message: &[u8]) -> bool {
     !(is_field || message.is_empty() || message.starts_with(b"\r\n"))
 }
 
+/// Most addresses of From that are noted.
+const COAUTHORS_MAX: usize = 20;
+
 /// What is looked at in the header of a message that comes in.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MessageHeader {
@@ -87,6 +90,8 @@ pub struct MessageHeader {
     pub message_id: String,
     /// The address in From, for the journal.
     pub author: Option<String>,
+    /// The addresses in a From that has several, or is malformed.
+    pub coauthors: Vec<String>,
     /// Whether it is beyond ASCII.
     pub is_international: bool,
     /// Whether it says `TLS-Required: No` (RFC 8689 §3).
@@ -100,6 +105,7 @@ impl MessageHeader {
             hops: 0,
             message_id: "<>".into(),
             author: None,
+            coauthors: Vec::new(),
             is_international: false,
             waives_tls: false,
         };
@@ -107,8 +113,12 @@ impl MessageHeader {
             return header;
         }
         let fields = header::end(message).map_or(message, |end| &message[..end.fields_bytes]);
-        if let Author::One { address, .. } = author::find(Header::parse(fields).values("From")) {
+        let fields = Header::parse(fields);
+        if let Author::One { address, .. } = author::find(fields.values("From")) {
             header.author = Some(address).filter(|it| it.len() <= PATH_BYTES_MAX);
+        } else {
+            header.coauthors =
+                fields.values("From").flat_map(author::addresses).take(COAUTHORS_MAX).collect();
         }
         let mut is_named = false;
         let mut lines = message.split(|b| *b == b'\n').peekable();

@@ -183,15 +183,13 @@ impl<'a> Facts<'a> {
         });
         let census = self.censuses.get(name).and_then(Option::as_ref);
         let began = census.and_then(|it| it.uptime.0.first()).map_or(since, |run| Time(run.0 * 1000));
-        for node in Vec::from_iter(census.iter().flat_map(|it| &it.nodes).map(|it| it.0)) {
-            let read = measured.read.get(&node).copied().unwrap_or(since);
-            if !measured.read.contains_key(&node) || read.0 + UNREAD_MS < self.now.0 {
-                self.add_gap(
-                    read,
-                    end,
-                    &node_name(name, node),
-                    "not read: it is unreachable, or the reader is behind",
-                );
+        let nodes =
+            census.iter().flat_map(|it| it.nodes.iter().map(|node| (node.0, it.began.get(&node.0).copied())));
+        for (node, node_began) in Vec::from_iter(nodes) {
+            let read = measured.read.get(&node).copied().or(node_began.map(|it| it.max(since)));
+            if read.is_none_or(|read| read.0 + UNREAD_MS < self.now.0) {
+                let cause = "not read: it is unreachable, or the reader is behind";
+                self.add_gap(read.unwrap_or(since), end, &node_name(name, node), cause);
             }
         }
         if began.0 + UNREAD_MS < since.0 {

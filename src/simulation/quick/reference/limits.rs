@@ -39,7 +39,7 @@ authentication/dkim/verifier SIGNATURES_MAX | DKIM signatures of a message | The
 authentication/spf/evaluation LOOKUPS_MAX | DNS lookups of an SPF check | The result is `permerror`
 relay/deliver/callout/callouts ANSWER_TIMEOUT | Wait for the server's answer in a recipient check | 451 4.4.3";
 const PER_NODE: &str = "\
-These apply per node. Only the first 256 KiB of a header are inspected. A client
+These apply per node. A header above 240 KiB is refused, unless nothing in it is checked or removed. A client
 that sends four times `max_message_bytes` is disconnected.";
 const DELIVERING: &str = "
 relay/deliver/job_board RECIPIENTS_PER_TRANSACTION | Recipients per transaction | The rest goes separately
