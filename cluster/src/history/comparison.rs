@@ -12,11 +12,12 @@
 //! committed entry. Otherwise the history has forked (Raft §5.4). Each append then carries a
 //! digest, which covers the entries that are not committed yet.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bincode::{Decode, Encode};
 use holdfast_storage::codec::{Vote, decode};
-use holdfast_storage::{Entry, LogIndex, LogPosition};
+use holdfast_storage::{Entry, LogIndex, LogPosition, Term};
 
 use super::dispute::{Ruling, Standpoint};
 use super::lineage::{Digest, Lineage, Witness};
@@ -48,6 +49,12 @@ pub(crate) struct Admitted {
 }
 
 impl Cluster {
+    /// Waits for machines that seem to have another history. Returns their nodes, each with the term
+    /// in which a record of that must be committed.
+    pub async fn sightings(&self) -> BTreeMap<u64, Term> {
+        self.inner.local.sightings.take().await
+    }
+
     /// Returns the leader whose history differs from this node's, while this node refuses it.
     pub fn refused_leader(&self) -> Option<u64> {
         lock(&self.inner.dispute).refused_leader(clock::now())

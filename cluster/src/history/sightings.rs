@@ -1,6 +1,6 @@
-//! Tells the layers above of each machine that has another history, so that the cluster can record it.
+//! Reports each machine that has another history, so that the cluster can record it.
 //!
-//! Such a machine may never hand its mail over: it may be a clone, lack disk space, or be no member.
+//! Such a machine may never hand its mail over: it may be a clone, lack space, or be no member.
 //!
 //! | who sees it | how |
 //! | --- | --- |
@@ -16,7 +16,6 @@ use std::sync::Mutex;
 use holdfast_storage::Term;
 use tokio::sync::Notify;
 
-use crate::cluster::Cluster;
 use crate::sync::lock;
 
 /// The sightings that were not taken yet.
@@ -32,14 +31,9 @@ impl Sightings {
         lock(&self.terms).insert(node, term);
         self.added.notify_one();
     }
-}
 
-impl Cluster {
-    /// Waits for machines that seem to have another history. Returns their nodes, each with the term
-    /// in which a record of that must be committed.
-    pub async fn sightings(&self) -> BTreeMap<u64, Term> {
-        let sightings = &self.inner.local.sightings;
-        sightings.added.notified().await;
-        std::mem::take(&mut lock(&sightings.terms))
+    pub(crate) async fn take(&self) -> BTreeMap<u64, Term> {
+        self.added.notified().await;
+        std::mem::take(&mut lock(&self.terms))
     }
 }

@@ -1,8 +1,8 @@
 //! Keeps the TLS policy under which waiting mail was accepted, until an operator names another.
 //!
-//! A change of one option keeps it anyway. A hold, `--replace`, an alias, a narrower route or a file
-//! would lose it, and with it the route's TLS partners. `route set` then keeps the policy if it can.
-//! Any other such change is refused.
+//! A change of one option keeps it anyway. A hold, `--replace`, an alias, a narrower route or a
+//! file would lose it, and with it the route's TLS partners. `route set` then keeps the policy if
+//! it can. Any other such change is refused.
 
 use std::collections::BTreeMap;
 

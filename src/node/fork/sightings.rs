@@ -1,4 +1,4 @@
-//! Records each machine that is seen with another history, so that the check fails until its mail is saved.
+//! Records each machine with another history, so that the check fails until its mail is saved.
 
 use std::sync::Arc;
 use std::time::Duration;
