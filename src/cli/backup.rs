@@ -39,11 +39,8 @@ pub(super) enum BackupCommand {
         #[arg(long)]
         allow_stale: bool,
         /// Also copy the file to this rclone remote, such as s3:bucket/la, and compare the copy
-        #[arg(long, value_name = "REMOTE", env = "HOLDFAST_BACKUP_COPY_TO")]
+        #[arg(long, value_name = "REMOTE", env = "HOLDFAST_BACKUP_COPY_TO", conflicts_with = "unencrypted")]
         copy_to: Option<String>,
-        /// Use no key. Whoever has the file can then read its addresses and second-factor secrets
-        #[arg(long, conflicts_with_all = ["copy_to", "key_file"])]
-        unencrypted: bool,
         #[command(flatten)]
         source: BackupFile,
     },
@@ -64,6 +61,9 @@ pub(super) struct BackupFile {
     /// [default: backup.key beside the configuration file]
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
     key_file: Option<PathBuf>,
+    /// Use no key. Whoever has the file can then read its addresses and second-factor secrets, and alter it
+    #[arg(long, conflicts_with = "key_file")]
+    unencrypted: bool,
     #[command(flatten)]
     access: Access,
 }
@@ -96,6 +96,9 @@ impl BackupFile {
     }
 
     fn keys(&self) -> anyhow::Result<Keyring> {
+        if self.unencrypted {
+            return Ok(Keyring::default());
+        }
         let usual = Some(self.access.config.with_file_name(BACKUP_KEY_FILE)).filter(|it| it.exists());
         named_keyring("--key-file", &self.key_file.clone().or(usual).unwrap_or_default())
     }
@@ -148,10 +151,10 @@ impl BackupFile {
 
 pub(super) fn run(command: &BackupCommand) -> anyhow::Result<()> {
     match command {
-        BackupCommand::Backup { allow_stale, copy_to, unencrypted, source } => {
-            let keys = if *unencrypted { Keyring::default() } else { source.keys()? };
+        BackupCommand::Backup { allow_stale, copy_to, source } => {
+            let keys = source.keys()?;
             ensure!(
-                *unencrypted || keys.active_key().is_some(),
+                source.unencrypted || keys.active_key().is_some(),
                 "a backup holds secrets, and there is no key for it. Make one with `(umask 077; openssl rand -hex 32 >{})` \
                  and keep a copy, name one with --key-file, or add --unencrypted",
                 source.access.config.with_file_name(BACKUP_KEY_FILE).display()

@@ -51,7 +51,7 @@ pub enum BadBackup {
     #[error("it is encrypted with key {0}; name a file that has this key with --key-file")]
     KeyMissing(KeyId),
     #[error(
-        "it is not encrypted, so the key cannot vouch for it; if you trust the file, leave out --key-file"
+        "it is not encrypted, so the key cannot vouch for it; if you trust the file, use --unencrypted and no --key-file"
     )]
     NotEncrypted,
     #[error("it was altered at or after byte {0}: its key does not open it")]
