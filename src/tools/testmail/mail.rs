@@ -23,13 +23,15 @@ pub(crate) fn compose(id: &str, name: &str, size: usize) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// Returns a test message's name, and whether it is unchanged behind one `Received` header.
+/// Returns a test message's name, and whether it is unchanged behind one `Received` and the sender's checks.
 pub(crate) fn check<'a>(id: &str, bytes: &'a [u8]) -> Option<(&'a str, bool)> {
     let (added, message) = bytes.split_at(memmem::find(bytes, HEADER.as_bytes())?);
     let value = message[HEADER.len()..].split(|byte| *byte == b'\r').next()?;
     let (name, size) = std::str::from_utf8(value).ok()?.split_once(' ')?;
-    let is_one_header = added.starts_with(b"Received: ")
-        && added.split_inclusive(|byte| *byte == b'\n').skip(1).all(|line| matches!(line[0], b' ' | b'\t'));
+    let fields = added.split_inclusive(|byte| *byte == b'\n').filter(|line| !matches!(line[0], b' ' | b'\t'));
+    let mut fields = fields.filter(|line| !line.starts_with(b"Authentication-Results: "));
+    let is_one_header =
+        fields.next().is_some_and(|line| line.starts_with(b"Received: ")) && fields.next().is_none();
     let is_same =
         size.parse().is_ok_and(|size: usize| size <= message.len() && compose(id, name, size) == message);
     Some((name, is_one_header && is_same))
@@ -47,6 +49,7 @@ mod tests {
         };
         let received = "Received: from a\r\n\tby b\r\n";
         assert!(is_intact(received, &message));
+        assert!(is_intact(&format!("Authentication-Results: a;\r\n\tspf=none\r\n{received}"), &message));
         assert!(!is_intact("", &message) && !is_intact(&received.repeat(2), &message));
         assert!(!is_intact(received, &[&message[..], b"\r\n"].concat()));
         for at in 0..message.len() {

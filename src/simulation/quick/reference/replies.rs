@@ -16,7 +16,7 @@ use super::source::{Advice, arguments, between, code, comment_above, files, stri
 
 const DENIALS: &str = "src/tenancy/sending/denial.rs";
 /// Most lines between a comment and the reply that it explains.
-const GAP_MAX: usize = 3;
+const GAP_MAX: usize = 4;
 const INTRODUCTION: &str = "\
 These are the replies with which Holdfast refuses a command or a message. Many share a code, so search for the
 text, which is in the `NOQUEUE: reject:` lines of each node's mail log. `...` stands for a part that varies.
