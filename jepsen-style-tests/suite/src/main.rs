@@ -91,12 +91,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--all" => options.set = Set::Release,
-            "--long" | "--today" | "--turn" => {
-                options.set = options.set.max(Set::Long);
-                if arg == "--turn" {
-                    args.next();
-                }
-            }
+            "--long" => options.set = options.set.max(Set::Long),
             "--explore" => options.seed = u64::from(RandomState::new().hash_one(()) as u32),
             "--seed" => {
                 let seed = args.next().and_then(|word| word.parse::<u32>().ok());

@@ -8,7 +8,7 @@ use crate::test::{Load, Test};
 const LANES: usize = 16;
 /// The percentage of each core that their weights may fill. The rest absorbs bursts, such as the
 /// start of a cluster, and otherwise goes to background tests.
-const FILL_PERCENT: u64 = 80;
+const FILL_PERCENT: u64 = 90;
 
 /// A test with its weight: the percentage of a core that it takes on average.
 pub type Job = (Test, u64);

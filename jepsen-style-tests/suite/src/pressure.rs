@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The percentage of the cores' time above which no further test should start.
-const BUSY_PERCENT_MAX: u64 = 75;
+const BUSY_PERCENT_MAX: u64 = 85;
 
 pub struct Pressure {
     read_at: Instant,

@@ -11,7 +11,7 @@ use foreign_programs::{Links, SKIPPED};
 use crate::test::{Load, Test};
 
 /// Simulations free and take large buffers all the time. Returning each to the kernel costs a tenth of their time.
-const KEEP_FREED_MEMORY: &str = "glibc.malloc.trim_threshold=268435456:glibc.malloc.mmap_threshold=33554432";
+const KEEP_FREED_MEMORY: &str = "glibc.malloc.trim_threshold=268435456:glibc.malloc.mmap_threshold=33554432:glibc.malloc.tcache_count=1024";
 /// The variables from which our own tests, proptest and shuttle take their seeds.
 const SEED_VARIABLES: [&str; 3] = ["HOLDFAST_SUITE_SEED", "PROPTEST_RNG_SEED", "SHUTTLE_RANDOM_SEED"];
 
