@@ -14,28 +14,38 @@ use foreign_programs::is_bare;
 pub use foreign_programs::{is_installed, needed, program, programs, skip};
 use memchr::memmem;
 
-/// Waits until `condition` holds. Nothing sleeps for its own sake.
+/// How long a test waits for what must happen. It is long, so that a slow machine fails no test.
+pub const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Waits until `condition` holds.
 ///
 /// # Panics
-/// If it does not hold in time.
+/// After [`PATIENCE`].
 #[track_caller]
-pub fn wait_for(what: &str, patience: Duration, condition: impl FnMut() -> bool) {
-    assert!(waited(patience, condition), "waited {patience:?} for {what}");
+pub fn wait_for(what: &str, condition: impl FnMut() -> bool) {
+    wait_within(what, PATIENCE, condition);
 }
 
-/// The same; whether it did. A costly condition, such as one that runs a command, is asked less often.
-pub fn waited(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + patience;
+/// As [`wait_for`], where the time is what the test proves, or grows with the size of a benchmark.
+#[track_caller]
+pub fn wait_within(what: &str, limit: Duration, condition: impl FnMut() -> bool) {
+    assert!(waited(limit, condition), "waited {limit:?} for {what}");
+}
+
+/// True if `condition` holds within `limit`. A costly one, such as a command, is asked less and less often.
+pub fn waited(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
+    let began = Instant::now();
     loop {
         let asked = Instant::now();
         if condition() {
             return true;
         }
-        if Instant::now() > deadline {
+        if began.elapsed() > limit {
             return false;
         }
-        let pause = (4 * asked.elapsed()).clamp(Duration::from_millis(25), Duration::from_millis(300));
-        std::thread::sleep(pause.min(deadline.saturating_duration_since(Instant::now())));
+        let factor = if began.elapsed() < Duration::from_secs(2) { 4 } else { 12 };
+        let pause = (factor * asked.elapsed()).clamp(Duration::from_millis(25), Duration::from_millis(600));
+        std::thread::sleep(pause.min(limit.saturating_sub(began.elapsed())));
     }
 }
 

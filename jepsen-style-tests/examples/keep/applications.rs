@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use jepsen_style_tests::kept;
 use jepsen_style_tests::panel::smarthost::Submitter;
@@ -32,7 +31,7 @@ pub(super) fn write(folder: &Path) {
     let printed = dkim("new");
     let (name, quoted) = printed.lines().last().and_then(|it| it.split_once(' ')).expect("a record");
     dns.set(name, "TXT", &[&String::from_iter(quoted.split('"').skip(1).step_by(2))]);
-    wait_for("the key to sign", Duration::from_secs(30), || dkim("show").contains("is signed"));
+    wait_for("the key to sign", || dkim("show").contains("is signed"));
     nodes.route("down.example", "127.0.0.1:1");
     let mut client = Submitter(Client::connect(1, "127.0.0.1:2587").expect("node 1 listens"));
     client.send_as("ann@example.org", "kim@down.example").expect("it is accepted");

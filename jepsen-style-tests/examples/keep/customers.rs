@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::filter::STRANGER;
-use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::peers::odd_directory::OddDirectory;
 use jepsen_style_tests::peers::odd_issuer::{CONTINUE, OddIssuer};
 use jepsen_style_tests::run::log_store::LogStore;
@@ -152,6 +152,6 @@ pub fn resellers(folder: &Path) {
         .post(&format!("{}/senders", north.path), json!({ "sender": "pest.example", "action": "block" }))
         .assert_ok();
     let filter = format!("{}/filter", acme.domain_path);
-    wait_for("the defaults", PATIENCE, || north.api.get(&filter).json()["quarantine_days"] == 20);
+    wait_for("the defaults", || north.api.get(&filter).json()["quarantine_days"] == 20);
     archive(&mut panel.nodes, "", folder);
 }

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::filter::{STRANGER, letter, letter_of, write_lessons};
-use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
@@ -61,9 +61,7 @@ pub fn rejected(folder: &Path) {
     for (count, subject) in [(1, "In a checkpoint"), (2, "In the log")] {
         wait_checkpoints();
         send("ann@acme.example", subject).expect("a 250");
-        wait_for("the rejection", PATIENCE, || {
-            api.get(&acme.domain_path).json()["status"]["rejected"] == count
-        });
+        wait_for("the rejection", || api.get(&acme.domain_path).json()["status"]["rejected"] == count);
     }
     archive(&mut panel.nodes, "", folder);
 }
@@ -105,7 +103,7 @@ pub fn people(folder: &Path) {
     api.put(&holder("ann"), json!({ "aliases": ["lee"], "same_person": true })).assert_ok();
     api.put(&holder("ward"), json!({ "managers": ["ann"] })).assert_ok();
     api.post(&(holder("bob") + "/new"), Value::Null).assert_ok();
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     let facts = json!({ "customer": acme.path, "token": link.rsplit('/').next() });
     save(&panel.nodes, "people.json", facts.to_string());
     archive(&mut panel.nodes, "people.json", folder);

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
+use jepsen_style_tests::fleet::{Fleet, Setup};
 use jepsen_style_tests::kept::{self, FLEET_MAIL, LENT_MAIL, RECEIPTS};
 use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::smarthost::{self, KEY_FILE};
@@ -39,7 +39,7 @@ pub fn write(folder: &Path) {
         let status = fleet.run("la", "fleet status");
         status.contains("1 conflict") && status.matches("PROBLEM").count() == 1
     };
-    wait_for("the merge", PATIENCE, || is_well(&fleet));
+    wait_for("the merge", || is_well(&fleet));
     fleet.run("la", "fleet set --alone-after never");
     fleet.route("test.example", customer.address());
     fleet.route("client.test.example", customer.address());
@@ -48,7 +48,7 @@ pub fn write(folder: &Path) {
 
     let settled = send(&fleet, "lv", "settled", 1500);
     let trace = format!("trace {settled}");
-    wait_for("the erasure", PATIENCE, || fleet.run("la", &trace).contains("Erased in la and lv."));
+    wait_for("the erasure", || fleet.run("la", &trace).contains("Erased in la and lv."));
     let [data, page] = RECEIPTS.map(|name| dir.join(name).display().to_string());
     fleet.run("la", &format!("{trace} --receipt {data} --receipt {page}"));
     save(
@@ -68,7 +68,7 @@ pub fn write(folder: &Path) {
             "adopted" => {
                 fleet.run("lv", "fleet drain lv");
                 fleet.run("lv", "fleet open lv");
-                wait_for("the fleet", PATIENCE, || is_well(&fleet));
+                wait_for("the fleet", || is_well(&fleet));
                 fleet.wait_takes("lv", "r1@test.example");
             }
             "held" => drop(fleet.run(at, &format!("queue hold {id} --yes"))),
@@ -78,7 +78,7 @@ pub fn write(folder: &Path) {
         }
     }
     let has_last = |id| files_contain(&fleet.nodes("la").data(id), b"canary-logged");
-    wait_for("all nodes to have the last copy", PATIENCE, || (1..=3).all(has_last));
+    wait_for("all nodes to have the last copy", || (1..=3).all(has_last));
     save(fleet.nodes("la"), "routes.txt", fleet.run("la", "route list"));
     let files = format!("routes.txt pki/ca.crt lv-ca.crt {}", RECEIPTS.join(" "));
     archive(fleet.nodes_mut("la"), &files, folder);
@@ -92,7 +92,7 @@ pub fn cells(folder: &Path) {
     panel.dkim_key(&acme.domain_path);
     let login = panel.credential(&acme, json!({}));
     panel.limit(&acme, json!({ "sender_per_hour": 8 }));
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     panel.server.set_down(true);
     let key_file = panel.nodes.dir().join(KEY_FILE).display().to_string();
     let edit = move |_: &str, _, text: String| smarthost::node_file(&text).replace(KEY_FILE, &key_file);
@@ -127,7 +127,7 @@ pub fn watermarks(folder: &Path) {
     // lv sends watermarks to la, because ny confirms no result.
     fleet.kill("ny");
     fleet.send("lv", "settled", &["r1"], 1500);
-    wait_for("the delivery", PATIENCE, || customer.count() == 1);
+    wait_for("the delivery", || customer.count() == 1);
     customer.set_down(true);
     fleet.send("lv", "copy", &["r1"], 1500);
     wait_checkpoints();
@@ -136,7 +136,7 @@ pub fn watermarks(folder: &Path) {
     fleet.route("silent.example", &silent);
     fleet.send("la", "open", &["r1@silent.example"], 1500);
     let has_dot = || heard.lock().is_ok_and(|lines| lines.iter().any(|line| line.ends_with(" .")));
-    wait_for("the final dot", PATIENCE, has_dot);
+    wait_for("the final dot", has_dot);
     fleet.run("la", "cluster transfer");
     archive(fleet.nodes_mut("la"), "", folder);
 }

@@ -18,8 +18,6 @@ use serde_json::{Value, json};
 
 use crate::{archive, save, start_panel, wait_checkpoints};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
-
 pub fn write(folder: &Path) {
     let knot = Knot::start(kept::ZONE).expect("Knot is installed");
     let customer = Customer::start_at("127.0.0.1:2601");
@@ -63,7 +61,7 @@ fn start_with_records(name_server: &str) -> Nodes {
         .assert_ok();
     send(&panel.nodes, ("counted".into(), message("counted", 1500)), &["a@acme.example", "b@acme.example"]);
     panel.wait_mail("b@acme.example", 0);
-    panel.nodes.wait_drained(TIMEOUT);
+    panel.nodes.wait_drained();
     panel.server.set_down(true);
     let invitation = panel.invite(&acme.path, "invited", "customer_admin", &[]).string("/link");
     let facts = json!({
@@ -103,9 +101,9 @@ fn settle_and_sign(nodes: &Nodes, customer: &Customer) -> Vec<String> {
     let content = [b"Message-ID: <delivered@app.example>\r\n", &message("delivered", 1500)[..]].concat();
     let mut client = Client::connect_encrypted(1, &nodes.smtp(1)).expect("a node that offers TLS");
     let id = client.transact("delivered", &["r1", "defer", "bounce"], &content).id.expect("it is accepted");
-    wait_for("all mail but the invitation", TIMEOUT, || customer.count() == 3 && nodes.queued() == Some(1));
+    wait_for("all mail but the invitation", || customer.count() == 3 && nodes.queued() == Some(1));
     run(nodes, &["route", "remove", "client.test.example"]);
-    wait_for("the erasure", TIMEOUT, || {
+    wait_for("the erasure", || {
         String::from_utf8_lossy(&run(nodes, &["trace", &id])).contains("Erased on nodes 1, 2 and 3")
     });
     let [data, page] = RECEIPTS.map(|name| nodes.dir().join(name).display().to_string());
@@ -160,7 +158,7 @@ fn fill_mailboxes_and_greylist(nodes: &Nodes) {
     for client in [kept::DEFERRED_CLIENT, kept::PASSED_CLIENT] {
         assert_eq!(rcpt(client, "r1@grey.example"), 450);
     }
-    wait_for("the greylist delay", TIMEOUT, || rcpt(kept::PASSED_CLIENT, "r1@grey.example") == 250);
+    wait_for("the greylist delay", || rcpt(kept::PASSED_CLIENT, "r1@grey.example") == 250);
 }
 
 /// An HTTPS server that is killed on drop.
@@ -189,7 +187,7 @@ fn fetch_policy(nodes: &Nodes) {
         .stderr(Stdio::null())
         .spawn();
     let _host = PolicyHost(server.expect("OpenSSL starts"));
-    wait_for("the policy host", TIMEOUT, || TcpStream::connect("127.0.0.3:443").is_ok());
+    wait_for("the policy host", || TcpStream::connect("127.0.0.3:443").is_ok());
     kept::assert_policy_applies(nodes);
 }
 
@@ -233,7 +231,7 @@ pub fn bounces(folder: &Path) {
             let open = client.open_from(&name, &name, &["r"], &message(&name, 1500)).expect("a 354");
             assert!(client.finish(open).id.is_some());
         }
-        wait_for("both bounces", Duration::from_secs(30), || {
+        wait_for("both bounces", || {
             let list = String::from_utf8_lossy(&nodes.insist(&["queue", "list"]).stdout).into_owned();
             ["4.2.0 later", "its bounce failed"].iter().all(|words| list.matches(words).count() == round)
         });
@@ -268,7 +266,7 @@ pub fn fork(folder: &Path) {
     (1..=2).for_each(|id| nodes.start(id));
     nodes.route("later.example", "127.0.0.1:2601");
     nodes.start(3);
-    wait_for("the merge", TIMEOUT, || nodes.stderr(3).contains("gave way is erased"));
+    wait_for("the merge", || nodes.stderr(3).contains("gave way is erased"));
     wait_checkpoints();
     save(&nodes, "forks.json", nodes.insist(&["cluster", "forks", "--json"]).stdout);
     archive(&mut nodes, "forks.json", folder);

@@ -21,7 +21,6 @@ const WINDOW: Duration = Duration::from_secs(2);
 const WINDOWS: usize = 4;
 const MESSAGES_A_SECOND: u32 = 20;
 const MESSAGE_BYTES: usize = 75_000;
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What all nodes together use.
 #[derive(Debug)]
@@ -120,7 +119,7 @@ fn cost_of_mail(clusters: &[&Nodes], customer: &Customer) -> Cost {
         (each_second.unwrap(), sender.join().unwrap())
     });
     assert!(sent > 0, "no message was accepted");
-    wait_for("all mail", PATIENCE, || customer.count() >= sent);
+    wait_for("all mail", || customer.count() >= sent);
     let rate = f64::from(MESSAGES_A_SECOND);
     let Cost { flushes, sleeps, read_kb } = each_second;
     Cost { flushes: flushes / rate, sleeps: sleeps / rate, read_kb: read_kb / rate }

@@ -11,8 +11,8 @@ use std::time::Instant;
 use super::load::Load;
 use super::meter::{figure, hardware, median, wait_idle};
 use super::turns::with_default_storage;
+use crate::panel::Panel;
 use crate::panel::filter::{STRANGER, without_rate_limit};
-use crate::panel::{PATIENCE, Panel};
 use crate::tools::{free_port, wait_for};
 
 /// The options of `log`.
@@ -89,7 +89,7 @@ pub fn run(options: &Options) -> Result<(), String> {
             let to = format!("{local}{n}@quiet.example");
             let began = Instant::now();
             drop(panel.stranger(n + 1).send_as(STRANGER, &to));
-            wait_for(title, PATIENCE, || search(&panel, &quiet.path, &to).1);
+            wait_for(title, || search(&panel, &quiet.path, &to).1);
             began.elapsed().as_secs_f64()
         });
         println!("| {title} | {} |", figure(median(&seconds)));

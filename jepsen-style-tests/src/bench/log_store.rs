@@ -12,7 +12,7 @@ use super::turns::with_default_storage;
 use crate::panel::Panel;
 use crate::panel::filter::without_rate_limit;
 use crate::run::log_store::LogStore;
-use crate::tools::{free_port, wait_for};
+use crate::tools::{free_port, wait_within};
 
 /// The options of `log-store`.
 #[derive(clap::Args)]
@@ -44,7 +44,7 @@ pub fn run(&Options { messages }: &Options) -> Result<(), String> {
     std::thread::sleep(Duration::from_secs(3));
     let began = Instant::now();
     store.start();
-    wait_for("the store to catch up", Duration::from_secs(3600), || {
+    wait_within("the store to catch up", Duration::from_secs(3600), || {
         std::thread::sleep(Duration::from_millis(500));
         let status = serde_json::from_slice::<Value>(&panel.nodes.ask(&["logs", "status", "--json"]).stdout);
         let report = &status.unwrap_or_default()["stores"][0];

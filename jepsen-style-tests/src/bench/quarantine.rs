@@ -6,11 +6,11 @@ use std::time::Instant;
 
 use super::meter::{figure, hardware, median, peak_mib, wait_idle};
 use super::turns::with_default_storage;
+use crate::panel::Panel;
 use crate::panel::filter::{STRANGER, letter};
-use crate::panel::{PATIENCE, Panel};
 use crate::peers::odd_scanner::SUSPICIOUS;
 use crate::run::sender::Client;
-use crate::tools::wait_for;
+use crate::tools::{PATIENCE, wait_within};
 
 const CONNECTIONS: u64 = 100;
 const DOMAINS: u64 = 10;
@@ -34,7 +34,7 @@ fn send(client: &mut Client, number: u64) -> std::io::Result<bool> {
 fn send_all(address: &str, numbers: impl Iterator<Item = u64>) {
     let mut open = None;
     for number in numbers {
-        wait_for("a 250", 5 * PATIENCE, || {
+        wait_within("a 250", 5 * PATIENCE, || {
             open = open.take().or_else(|| Client::connect(0, address).ok());
             open.take_if(|client| !send(client, number).unwrap_or(false));
             open.is_some()

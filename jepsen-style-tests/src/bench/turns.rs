@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use super::meter::{cpu_seconds, figure, hardware, median};
-use crate::panel::PATIENCE;
 use crate::panel::smarthost::Submitter;
 use crate::run::customer::Customer;
 use crate::run::nodes::Nodes;
@@ -68,7 +67,7 @@ pub(super) fn measure(
     let began = Instant::now();
     let cpu = cpu_seconds(&pids);
     load();
-    wait_for("the deliveries", PATIENCE, || sink.count() >= all);
+    wait_for("the deliveries", || sink.count() >= all);
     // Erasing and indexing count too.
     std::thread::sleep(Duration::from_secs(2));
     let cpu = nodes.map_or(f64::NAN, |_| cpu_seconds(&pids) - cpu);

@@ -15,10 +15,8 @@ use crate::run::nemesis::DISK_MIB;
 use crate::run::nodes::{Nodes, QUIET_POSTMASTER, free_base_port};
 use crate::run::sender::{Client, message};
 use crate::scratch::Scratch;
-use crate::tools::wait_for;
+use crate::tools::{PATIENCE, wait_for};
 
-/// How long to wait for anything on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(90);
 /// The feature level that fleets need.
 const FEATURE_LEVEL: u64 = 15;
 /// The least and the longest pause between two questions, each of which starts a process or a session.
@@ -401,7 +399,7 @@ impl Fleet {
 
     /// Waits until a mail log of a datacenter contains `text`.
     pub fn wait_log(&self, name: &str, text: &str) {
-        wait_for(&format!("`{text}` in the log of {name}"), PATIENCE, || self.maillog(name).contains(text));
+        wait_for(&format!("`{text}` in the log of {name}"), || self.maillog(name).contains(text));
     }
 
     /// Each cluster that ever ran, with its datacenter; the replaced ones first.

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
-use super::datacenters::{Fleet, PATIENCE, polled};
+use super::datacenters::{Fleet, polled};
 use super::setup::Setup;
 use super::trial::{NAMES, ROUND_TRIPS_MS, Trial};
 use super::{nemesis, scaling};
@@ -32,7 +32,7 @@ use crate::checkers::report::{part, summary};
 use crate::checkers::verdict::{self, Answer, Judgement};
 use crate::folder::{self, keep_history};
 use crate::run::customer::Customer;
-use crate::tools::free_port;
+use crate::tools::{PATIENCE, free_port};
 
 /// The longest wait for a long queue to be copied, listed or adopted.
 const BULK_PATIENCE: Duration = Duration::from_secs(1_800);

@@ -29,6 +29,6 @@ pub mod strangers;
 pub mod trial;
 pub mod zone;
 
-pub use datacenters::{Fleet, PATIENCE, polled};
+pub use datacenters::{Fleet, polled};
 pub use public::{Addresses, Availability, Gap};
 pub use setup::{Setup, place};

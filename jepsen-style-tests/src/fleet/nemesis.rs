@@ -1,8 +1,9 @@
 //! The faults of a run of a fleet. Each strikes one datacenter, and is mended as the runbooks say.
 
-use super::datacenters::{PATIENCE, polled};
+use super::datacenters::polled;
 use super::trial::Trial;
 use crate::run::workload::WAITING;
+use crate::tools::PATIENCE;
 
 /// A fault of a datacenter.
 #[derive(Clone, Copy)]

@@ -5,14 +5,13 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::datacenters::PATIENCE;
 use super::zone::ZONE;
 use crate::checkers::history::Outcome;
 use crate::peers::exim::Exim;
 use crate::peers::postfix::Postfix;
 use crate::run::customer::Customer;
 use crate::run::sender::{Client, message};
-use crate::tools::{free_port, waited};
+use crate::tools::{PATIENCE, free_port, waited};
 
 /// The pause between two messages of each.
 const PAUSE: Duration = Duration::from_millis(700);

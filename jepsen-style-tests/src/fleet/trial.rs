@@ -20,7 +20,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::Value;
 
-use super::datacenters::{Fleet, PATIENCE, polled};
+use super::datacenters::{Fleet, polled};
 use super::nemesis::Nemesis;
 use super::setup::Setup;
 use crate::checkers::ERASE_WITHIN;
@@ -36,6 +36,7 @@ use crate::run::record::Record;
 use crate::run::sender::{Client, message};
 use crate::run::watcher::take_all;
 use crate::run::workload::{Senders, Workload, without_domains};
+use crate::tools::PATIENCE;
 
 /// The datacenters of a run.
 pub const NAMES: [&str; 3] = ["la", "lv", "ny"];

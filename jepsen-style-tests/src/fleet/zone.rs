@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use super::datacenters::{Fleet, PATIENCE, text_of};
+use super::datacenters::{Fleet, text_of};
 use super::public::Addresses;
 use crate::machines::hosts::{self, Hosts};
 use crate::peers::name_server::TLSA;
 use crate::peers::question::{A, ask};
 use crate::peers::unbound::Unbound;
-use crate::tools::{programs, secret, waited};
+use crate::tools::{PATIENCE, programs, secret, waited};
 
 /// The zone, which is also the domain whose mail the fleet takes.
 pub const ZONE: &str = "fleet.test";

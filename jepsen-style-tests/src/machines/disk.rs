@@ -3,7 +3,6 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use memchr::memmem;
 
@@ -87,9 +86,7 @@ impl SmallDisk {
             Command::new("cp").arg("--sparse=always").arg(self.image.path()).arg(copy.path()).status();
         assert!(copied.is_ok_and(|status| status.success()), "the image cannot be copied");
         // Into the old image, which nobody looks at any more.
-        wait_for("nobody to use the disk", Duration::from_secs(10), || {
-            run(Command::new("umount").arg(&self.mount))
-        });
+        wait_for("nobody to use the disk", || run(Command::new("umount").arg(&self.mount)));
         self.image = copy;
         assert!(self.mount(), "the disk cannot be mounted after a power cut");
     }

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use super::api::Api;
 use super::browser::Browser;
@@ -16,8 +15,6 @@ use crate::tools::{free_port, wait_for};
 
 /// The domain of people's addresses. An operator's route leads it to [`Panel::server`].
 pub const PEOPLE: &str = "people.example";
-/// How long to wait for anything on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
 /// The first level with the log, notices and counts.
 pub const ACCOUNTS_LEVEL: u64 = 18;
 /// The first level with directories and single sign-on.
@@ -94,7 +91,7 @@ impl Panel {
 
     /// Waits for the mail to an address that has this index, counted from 0.
     pub fn wait_mail(&self, address: &str, index: usize) -> Mail {
-        wait_for(&format!("mail to {address}"), PATIENCE, || self.mails(address).len() > index);
+        wait_for(&format!("mail to {address}"), || self.mails(address).len() > index);
         self.mails(address).swap_remove(index)
     }
 

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::PATIENCE;
 use super::cluster::{ACCOUNTS_LEVEL, Panel};
 use super::mail::Mail;
 use super::setup::Tenant;
@@ -147,7 +146,7 @@ impl Panel {
     pub fn rejected_item(&self, tenant: &Tenant, to: &str) -> String {
         let item = self.send_refused(tenant, to, "552 5.2.2 Mailbox full") + "-0";
         let path = format!("{}/quarantine/{item}", tenant.path);
-        wait_for("the rejection", PATIENCE, || self.api().get(&path).status == 200);
+        wait_for("the rejection", || self.api().get(&path).status == 200);
         item
     }
 

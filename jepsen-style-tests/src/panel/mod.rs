@@ -28,13 +28,14 @@ mod reseller;
 mod setup;
 pub mod smarthost;
 mod totp;
+mod volatile;
 
 pub use api::Api;
 pub use browser::Browser;
 pub use chromium::Chromium;
 pub(crate) use cluster::Surroundings;
 pub use cluster::{
-    ACCOUNTS_LEVEL, DIRECTORIES_LEVEL, PACKED_SENDERS_LEVEL, PARTITIONS_LEVEL, PATIENCE, PEOPLE, Panel,
+    ACCOUNTS_LEVEL, DIRECTORIES_LEVEL, PACKED_SENDERS_LEVEL, PARTITIONS_LEVEL, PEOPLE, Panel,
     REJECTIONS_LEVEL, STAFF_MAY_ROUTE,
 };
 pub use form::Form;
@@ -44,3 +45,4 @@ pub use person::{PASSWORD, Person};
 pub use reseller::{RESELLERS_LEVEL, Reseller};
 pub use setup::Tenant;
 pub use totp::Totp;
+pub use volatile::normalise;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use super::cluster::{PATIENCE, PEOPLE, Panel, Surroundings};
+use super::cluster::{PEOPLE, Panel, Surroundings};
 use super::setup::Tenant;
 use crate::run::nodes::Nodes;
 use crate::run::sender::Client;
@@ -79,7 +79,7 @@ impl Panel {
         let new = keys("new");
         let [name, value] = ["name", "value"].map(|field| new["keys"][0][field].as_str().expect("a record"));
         self.dns.set(name, "TXT", &[value]);
-        wait_for("an active key", PATIENCE, || keys("show")["keys"][0]["state"] == "active");
+        wait_for("an active key", || keys("show")["keys"][0]["state"] == "active");
     }
 
     /// Makes and publishes a DKIM key. Returns its record's name and text.
@@ -109,7 +109,7 @@ impl Panel {
     /// Waits for a customer's first suspension, and returns its id.
     pub fn wait_suspension(&self, tenant: &Tenant) -> String {
         let list = || self.api().get(&format!("{}/suspensions", tenant.path));
-        wait_for("a suspension", PATIENCE, || list().json()["items"][0].is_object());
+        wait_for("a suspension", || list().json()["items"][0].is_object());
         list().string("/items/0/id")
     }
 
@@ -160,7 +160,7 @@ impl Submitter {
     pub fn log_in(&mut self, Login { user, password }: &Login) -> u16 {
         let plain = data_encoding::BASE64.encode(format!("\0{user}\0{password}").as_bytes());
         let mut code = 0;
-        wait_for("a certain reply to AUTH", PATIENCE, || {
+        wait_for("a certain reply to AUTH", || {
             code = self.0.say(&format!("AUTH PLAIN {plain}\r\n")).expect("a reply");
             code != 454
         });
@@ -175,7 +175,7 @@ impl Submitter {
     /// Sends a message without leading dots, again while the node is unsure. Returns its queue id, or the refusal.
     pub fn send(&mut self, sender: &str, to: &str, message: &str) -> Result<String, String> {
         let mut result = Err(String::new());
-        wait_for("a certain reply", PATIENCE, || {
+        wait_for("a certain reply", || {
             result = self.send_once(sender, to, message);
             !result.as_ref().is_err_and(|reply| reply.starts_with("451 4.3.0"))
         });

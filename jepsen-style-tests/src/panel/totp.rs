@@ -1,7 +1,7 @@
 //! An authenticator app (RFC 6238: SHA-1, 30 seconds, six digits).
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::hmac;
 
@@ -38,7 +38,7 @@ impl Totp {
     pub fn next_code(&self) -> String {
         let step = Totp::step().max(self.last_step.load(Ordering::SeqCst) + 1);
         self.last_step.store(step, Ordering::SeqCst);
-        wait_for("the next TOTP step", Duration::from_secs(90), || step <= Totp::step() + 1);
+        wait_for("the next TOTP step", || step <= Totp::step() + 1);
         self.code_at(step)
     }
 }

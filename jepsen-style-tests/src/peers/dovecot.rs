@@ -2,7 +2,6 @@
 //! mailbox of one may be full when that of the next is not.
 
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use crate::tools::{program, signal, wait_for};
 
@@ -45,9 +44,7 @@ impl Dovecot {
         run(Command::new("chmod").arg("755").arg(dir.path()));
         let daemon = Command::new(program).arg("-F").arg("-c").arg(&conf).stdin(Stdio::null()).spawn();
         let dovecot = Dovecot { dir, port, daemon: daemon.expect("dovecot") };
-        wait_for("Dovecot to listen", Duration::from_secs(20), || {
-            std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
-        });
+        wait_for("Dovecot to listen", || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
         Some(dovecot)
     }
 

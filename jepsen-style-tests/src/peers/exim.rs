@@ -4,7 +4,6 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use crate::tools::{programs, wait_for};
 
@@ -117,9 +116,7 @@ impl Exim {
             .spawn()
             .expect("unshare");
         let exim = Exim { dir, binary, port, daemon };
-        wait_for("Exim to listen", Duration::from_secs(20), || {
-            std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
-        });
+        wait_for("Exim to listen", || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
         Some(exim)
     }
 

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::Duration;
 
 use crate::tools::wait_for;
 
@@ -42,7 +41,7 @@ impl Haproxy {
     pub fn wait_check(&self, server: &str, result: &str) {
         let line = format!("Health check for server {server} {result}");
         let is_logged = || std::fs::read_to_string(&self.log).unwrap_or_default().contains(&line);
-        wait_for(&line, Duration::from_secs(30), is_logged);
+        wait_for(&line, is_logged);
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use crate::tools::{free_port, program, signal, wait_for};
 
@@ -128,7 +127,7 @@ impl Knot {
             .spawn()
             .expect("knotd starts");
         let knot = Knot { dir, port, child };
-        wait_for("Knot to serve", Duration::from_secs(20), || {
+        wait_for("Knot to serve", || {
             let log = std::fs::read_to_string(knot.dir.path().join("log")).unwrap_or_default();
             let serves = log.contains("server started")
                 && (reverse.is_none() || log.contains("[arpa.] loaded"))

@@ -3,7 +3,6 @@
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -54,7 +53,7 @@ impl LdapServer {
         self.daemon = Some(
             command.current_dir(&self.dir).stdin(Stdio::piped()).process_group(0).spawn().expect("it starts"),
         );
-        wait_for("LDAPS", Duration::from_secs(90), || std::net::TcpStream::connect("127.0.0.1:636").is_ok());
+        wait_for("LDAPS", || std::net::TcpStream::connect("127.0.0.1:636").is_ok());
         self
     }
 

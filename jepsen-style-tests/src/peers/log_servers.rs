@@ -2,7 +2,6 @@
 
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -86,9 +85,7 @@ impl LogServer {
     /// Starts it, and waits for its port.
     pub fn start(&mut self) {
         self.process = Some(self.command.spawn().expect("it starts"));
-        wait_for("the server's port", Duration::from_secs(90), || {
-            TcpStream::connect(("127.0.0.1", self.port)).is_ok()
-        });
+        wait_for("the server's port", || TcpStream::connect(("127.0.0.1", self.port)).is_ok());
     }
 
     /// Kills it.

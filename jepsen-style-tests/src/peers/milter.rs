@@ -2,7 +2,6 @@
 
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use crate::tools::{free_port, programs, wait_for};
 
@@ -35,7 +34,7 @@ impl Milter {
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-c", &script]).current_dir(&dir).stdin(Stdio::null());
         let filter = Milter { process: command.spawn().expect("unshare"), port, _dir: dir };
-        wait_for(program, Duration::from_secs(20), || TcpStream::connect(("127.0.0.1", port)).is_ok());
+        wait_for(program, || TcpStream::connect(("127.0.0.1", port)).is_ok());
         Some(filter)
     }
 }

@@ -4,7 +4,6 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use crate::tools::{program, wait_for};
 
@@ -132,9 +131,7 @@ impl Postfix {
         assert_no_warnings(&postconf, &at("etc"));
         run(Command::new(postfix).args(["-c", &at("etc"), "start"]));
         let postfix = Postfix { dir, address };
-        wait_for("Postfix to listen", Duration::from_secs(20), || {
-            std::net::TcpStream::connect(address).is_ok()
-        });
+        wait_for("Postfix to listen", || std::net::TcpStream::connect(address).is_ok());
         Some(postfix)
     }
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::tools::{programs, root, signal, unpacked, wait_for};
+use crate::tools::{programs, root, signal, unpacked, wait_within};
 
 /// The name under which clamd reports [`Clamd::virus`].
 pub const VIRUS_NAME: &str = "Holdfast.Test.UNOFFICIAL";
@@ -151,7 +151,7 @@ impl Daemon {
     /// Kills all its processes, and waits until the socket refuses connections.
     pub fn kill(&mut self) {
         self.end();
-        wait_for("the scanner's workers to end", PATIENCE, || UnixStream::connect(&self.socket).is_err());
+        wait_within("the scanner's workers to end", PATIENCE, || UnixStream::connect(&self.socket).is_err());
     }
 
     /// Kills it if it runs, starts it, and waits until it answers.
@@ -159,7 +159,7 @@ impl Daemon {
         self.kill();
         drop(fs::remove_file(&self.socket));
         let leader = self.leader.insert(self.command.spawn().expect("the scanner is unpacked"));
-        wait_for("the scanner to answer", PATIENCE, || {
+        wait_within("the scanner to answer", PATIENCE, || {
             std::assert_matches!(leader.try_wait(), Ok(None), "{:?} has ended", self.command);
             ask(&self.socket, self.ping).is_ok_and(|answer| answer.to_lowercase().contains("pong"))
         });

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use crate::peers::knot::{Knot, ZONES};
 use crate::tools::{free_port, program, wait_for};
@@ -55,7 +54,7 @@ impl Unbound {
             .spawn()
             .expect("unbound starts");
         let unbound = Unbound { _dir: dir, port, child };
-        wait_for("Unbound to serve", Duration::from_secs(20), || {
+        wait_for("Unbound to serve", || {
             std::fs::read_to_string(&log).unwrap_or_default().contains("start of service")
         });
         Some(unbound)

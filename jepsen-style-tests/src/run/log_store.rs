@@ -149,7 +149,7 @@ impl LogStore {
     /// Waits until `logs status` says `text`.
     #[track_caller]
     pub fn wait_status(&self, nodes: &Nodes, text: &str) {
-        wait_for(text, Duration::from_secs(90), || {
+        wait_for(text, || {
             std::thread::sleep(Duration::from_millis(200));
             String::from_utf8_lossy(&nodes.ask(&["logs", "status"]).stdout).contains(text)
         });
@@ -159,7 +159,7 @@ impl LogStore {
     #[track_caller]
     pub fn wait_working(&self, nodes: &Nodes) {
         std::thread::sleep(Duration::from_secs(3));
-        wait_for("a working store", Duration::from_secs(120), || {
+        wait_for("a working store", || {
             std::thread::sleep(Duration::from_millis(200));
             let status: Value =
                 serde_json::from_slice(&nodes.ask(&["logs", "status", "--json"]).stdout).unwrap_or_default();

@@ -12,7 +12,9 @@ use serde_json::Value;
 use crate::machines::cgroup::Group;
 use crate::machines::hosts::Hosts;
 use crate::scratch::Scratch;
-use crate::tools::{draw_from_lane, is_installed, program, runs_as_root, signal, wait_for, waited};
+use crate::tools::{
+    PATIENCE, draw_from_lane, is_installed, program, runs_as_root, signal, wait_for, wait_within, waited,
+};
 
 /// The line of each node file that keeps the postmaster's notices out of the counts of mail.
 pub const QUIET_POSTMASTER: &str = "postmaster_notice = \"1d\"\n";
@@ -23,8 +25,8 @@ pub const UNCHECKED_SENDERS: &str = "check_senders = false\n";
 /// The options of a route under which every 5xx reply bounces at once.
 pub const BOUNCING: [&str; 4] = ["--keep-rejected", "false", "--wait-if-refused", "false"];
 
-/// Connections that wait, and what an operator does, take no longer than this on a machine that is busy with something else.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// How long the harness waits for a node that may be cut off.
+const CUT_OFF_WAIT: Duration = Duration::from_secs(20);
 
 /// A node that is told to end does so within this time.
 pub const END_WITHIN: Duration = Duration::from_secs(40);
@@ -492,7 +494,7 @@ impl Nodes {
     pub fn wait_exit(&mut self, id: u64, patience: Duration) -> Option<i32> {
         let child = self.running.get_mut(&id)?;
         let mut status = None;
-        wait_for("the node to end", patience, || {
+        wait_within("the node to end", patience, || {
             status = child.try_wait().ok().flatten();
             status.is_some()
         });
@@ -532,7 +534,7 @@ impl Nodes {
     /// during a delivery attempt, so it is given again until it has skipped none.
     pub fn remove_queued(&self, selector: &[&str]) -> u64 {
         let mut removed = 0;
-        wait_for("a removal between two attempts", Duration::from_secs(20), || {
+        wait_for("a removal between two attempts", || {
             let output = self.insist(&[&["queue", "remove", "--yes", "--json"], selector].concat());
             assert!(output.status.success(), "{output:?}");
             let counts: Value = serde_json::from_slice(&output.stdout).expect("the counts are JSON");
@@ -562,7 +564,7 @@ impl Nodes {
     /// Waits until there is a leader that is running; who it is.
     pub fn wait_leader(&self) -> u64 {
         let mut leader = None;
-        wait_for("a leader", Duration::from_secs(20) + self.slack, || {
+        wait_within("a leader", PATIENCE + self.slack, || {
             leader = self.leader();
             leader.is_some()
         });
@@ -571,7 +573,7 @@ impl Nodes {
 
     /// Waits until mail is accepted, and each node that runs takes connections.
     pub fn wait_accepting(&self) {
-        wait_for("mail to be accepted", Duration::from_secs(30) + self.slack, || {
+        wait_within("mail to be accepted", PATIENCE + self.slack, || {
             self.status()
                 .is_some_and(|s| s["accepting"] == true && s["leader"].is_u64() && s["stale"] == false)
         });
@@ -580,7 +582,7 @@ impl Nodes {
 
     /// Waits until a node that was started takes connections: that is the last thing that it begins with.
     pub fn wait_open(&self, id: u64) {
-        wait_for("a node to open its doors", Duration::from_secs(30) + self.slack, || {
+        wait_within("a node to open its doors", PATIENCE + self.slack, || {
             Some(&self.times_opened(id)) > self.opened.get(&id)
         });
     }
@@ -592,7 +594,7 @@ impl Nodes {
     /// Waits until all members are healthy; what `status --json` says then.
     pub fn wait_healthy(&self) -> Value {
         let mut status = Value::Null;
-        wait_for("all members to be healthy", Duration::from_secs(40) + self.slack, || {
+        wait_within("all members to be healthy", PATIENCE + self.slack, || {
             status = self.status().unwrap_or_default();
             let all = status["nodes"].as_array();
             all.is_some_and(|nodes| nodes.iter().all(|node| node["healthy"] == true))
@@ -602,7 +604,7 @@ impl Nodes {
 
     /// Waits until all nodes know that the cluster uses what a feature level brings: with it, EHLO announces more.
     pub fn wait_level(&self, level: u64) {
-        wait_for("the cluster's feature level", PATIENCE, || {
+        wait_for("the cluster's feature level", || {
             self.status().is_some_and(|status| status["feature_level"].as_u64() >= Some(level))
         });
         self.wait_applied();
@@ -660,7 +662,7 @@ impl Nodes {
             nodes.iter().filter_map(|n| Some((n["id"].as_u64()?, n["applied_index"].as_u64()?))).collect()
         };
         let known = applied().into_values().max();
-        waited(PATIENCE, || {
+        waited(CUT_OFF_WAIT, || {
             let now = applied();
             self.running.keys().filter(|id| !self.is_paused(**id)).all(|id| now.get(id).copied() >= known)
         });
@@ -691,7 +693,7 @@ impl Nodes {
     /// Counts the messages in the queue. Waits while the status is stale, because it may count too few.
     pub fn queued(&self) -> Option<u64> {
         let mut status = None;
-        waited(PATIENCE, || {
+        waited(CUT_OFF_WAIT, || {
             status = self.status().filter(|status| status["stale"] == false);
             status.is_some()
         });
@@ -699,9 +701,14 @@ impl Nodes {
     }
 
     /// Waits until the queue is empty.
-    pub fn wait_drained(&self, patience: Duration) {
+    pub fn wait_drained(&self) {
+        self.wait_drained_within(PATIENCE);
+    }
+
+    /// As [`Nodes::wait_drained`], for a large queue.
+    pub fn wait_drained_within(&self, patience: Duration) {
         let drained = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            wait_for("the queue to drain", patience, || self.queued() == Some(0));
+            wait_within("the queue to drain", patience, || self.queued() == Some(0));
         }));
         if let Err(panic) = drained {
             let waiting = self.ask(&["queue", "list", "--json"]);

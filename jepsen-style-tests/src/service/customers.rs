@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::traffic::{ALIAS, FULL, Kind, Letter};
-use crate::fleet::{Fleet, PATIENCE, polled};
+use crate::fleet::{Fleet, polled};
 use crate::panel::filter::write_lessons;
 use crate::panel::smarthost::Login;
 use crate::panel::{Api, Browser, Tenant};
 use crate::peers::ldap_servers::{BASE, LdapServer};
+use crate::tools::PATIENCE;
 
 pub(super) struct Customers {
     /// Acme, Clinic and Defence.

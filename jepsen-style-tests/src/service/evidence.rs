@@ -67,10 +67,14 @@ pub(super) fn check(
     let uncertain = own.iter().filter(|it| it.is_uncertain()).count();
     for (title, is_met, seen) in [
         ("TLS from senders", clear == 0, vec![all, all - clear, clear]),
-        ("Two machines", true, vec![all, all]),
+        ("Two machines", false, vec![all, all]),
         ("Two datacenters", true, vec![all, all]),
     ] {
-        let (mark, _, shown) = answer(evidence, title);
+        let (mark, text, mut shown) = answer(evidence, title);
+        // All nodes run on this machine. The evidence must say so, after the count by their labels.
+        if title == "Two machines" && text.contains("run on one machine") {
+            shown.pop();
+        }
         let agrees = shown.len() == seen.len()
             && seen.iter().zip(&shown).all(|(seen, shown)| (*seen..=seen + uncertain).contains(shown));
         let text = format!(

@@ -32,9 +32,10 @@ use super::traffic::{Letter, Traffic};
 use super::{Finding, evidence};
 use crate::checkers::history::History;
 use crate::fleet::trial::{NAMES, Trial};
-use crate::fleet::{Fleet, PATIENCE, Setup, nemesis, polled};
+use crate::fleet::{Fleet, Setup, nemesis, polled};
 use crate::folder::{Options, keep_history};
 use crate::random::Random;
+use crate::tools::PATIENCE;
 
 /// The faults that take turns, each with the number of datacenters that it may strike.
 const FAULTS: [(&str, usize); 11] = [

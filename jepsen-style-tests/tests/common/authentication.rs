@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use jepsen_style_tests::panel::{PATIENCE, Panel};
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{program, unpacked, wait_for};
 
@@ -77,7 +77,7 @@ pub(crate) fn send(panel: &Panel, from: &str, to: &str, message: &[u8], chunked:
 /// Waits for the only mail to the local part `to`, and returns it.
 pub(crate) fn arrived(panel: &Panel, to: &str) -> String {
     let find = || panel.server.taken().into_iter().find(|taken| taken.recipient == to);
-    wait_for(&format!("mail to {to}"), PATIENCE, || find().is_some());
+    wait_for(&format!("mail to {to}"), || find().is_some());
     String::from_utf8(find().unwrap().octets).unwrap()
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jepsen_style_tests::panel::{DIRECTORIES_LEVEL, PATIENCE, Panel, Tenant};
+use jepsen_style_tests::panel::{DIRECTORIES_LEVEL, Panel, Tenant};
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use serde_json::Value;
@@ -19,7 +19,7 @@ pub(crate) fn start(edit: &dyn Fn(u64, String) -> String) -> (Panel, Tenant, Ten
 /// Has a message delivered, and returns its queue id.
 pub(crate) fn relay(panel: &Panel, to: &[&str]) -> String {
     let sent = Client::connect(1, &panel.nodes.smtp(1)).unwrap().transact("lab", to, &message("lab", 500));
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     sent.id.expect("a 250")
 }
 

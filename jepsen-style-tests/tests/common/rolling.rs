@@ -41,7 +41,7 @@ impl Load {
     /// Waits until each node has accepted `count` more messages.
     pub(crate) fn wait_accepted(&self, count: usize) {
         let before = self.history.lock().unwrap().len();
-        wait_for("each node to accept mail", TIMEOUT, || {
+        wait_for("each node to accept mail", || {
             let history = self.history.lock().unwrap();
             let accepted = || history[before..].iter().filter(|sent| sent.outcome == Outcome::Ok);
             (1..=self.clients.len() as u64)
@@ -86,7 +86,7 @@ fn send_until(stop: &AtomicBool, node: u64, address: &str, pause: Duration, hist
 pub(crate) fn restart(nodes: &mut Nodes, id: u64) {
     assert_eq!(nodes.stop(id), Some(0), "{}", nodes.stderr(id));
     nodes.start(id);
-    wait_for("all nodes to be healthy", TIMEOUT, || {
+    wait_for("all nodes to be healthy", || {
         nodes.status().is_some_and(|status| {
             let healthy = |nodes: &Vec<Value>| nodes.iter().all(|node| node["healthy"] == true);
             status["accepting"] == true && status["nodes"].as_array().is_some_and(healthy)

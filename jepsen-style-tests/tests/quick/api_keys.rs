@@ -1,6 +1,6 @@
 //! API keys and their limits.
 
-use jepsen_style_tests::panel::{PATIENCE, Panel, Person, Tenant};
+use jepsen_style_tests::panel::{Panel, Person, Tenant};
 use jepsen_style_tests::tools::wait_for;
 use serde_json::json;
 
@@ -98,7 +98,7 @@ fn a_key_ends(panel: &Panel) {
     // On a busy machine the end can pass before the request arrives.
     let created = [1, 4, 30].into_iter().map(create).find(|answer| answer.status == 201).unwrap();
     let key = panel.api_with(&created.string("/secret"));
-    wait_for("the key's end", PATIENCE, || key.get("/me").status == 401);
+    wait_for("the key's end", || key.get("/me").status == 401);
     assert_eq!(
         panel.api().get(&format!("/staff/keys/{}", created.string("/id"))).string("/state"),
         "expired"

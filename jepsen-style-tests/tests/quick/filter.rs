@@ -1,6 +1,5 @@
 //! What becomes of each kind of mail, and what the scanners get to see.
 
-use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::panel::filter::{STRANGER, letter, letter_of};
 use jepsen_style_tests::panel::smarthost::Submitter;
 use jepsen_style_tests::peers::exim::Exim;
@@ -81,7 +80,7 @@ fn one_scan_gives_each_recipient_its_own_judgement() {
     api.put(&format!("{at}/mailboxes/bob/filter"), json!({ "quarantine_at": 14 })).assert_ok();
     let id = site.send_at(2, BOTH, &letter(BOTH, "For both", SUSPICIOUS)).unwrap();
     assert_has(&arrived(&site.panel, "bob"), &["X-Holdfast-Filter: clean"]);
-    site.panel.nodes.wait_drained(PATIENCE);
+    site.panel.nodes.wait_drained();
     said(&site.panel, "queue remove --all --yes");
     assert!(site.panel.mails(ANN).is_empty());
     site.act(&format!("{id}-0"), "recover").assert_ok();
@@ -139,7 +138,7 @@ fn no_scanner_gets_a_byte_of_a_pass_through_from_postfix_or_exim() {
             .send(STRANGER, &to, &letter("all@via.example", "Plans", &text))
             .unwrap();
         assert!(arrived(panel, name).contains("X-Holdfast-Filter: clean"));
-        wait_for("the second transaction", PATIENCE, || {
+        wait_for("the second transaction", || {
             exim.run_queue();
             !panel.mails(&format!("secret-{name}")).is_empty()
         });
@@ -161,8 +160,8 @@ fn p8_a_flood_fills_neither_the_relay_nor_the_quarantine_of_others() {
     site.expect(&flood, &format!("{REFUSED}spam, and the quarantine is full"));
     site.expect(&letter(ANN, "Results", "They are ready."), "clean");
     panel.furnish_filter(&panel.customer("Other", "other.example"));
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert_has(&said(panel, "quarantine discard --domain acme.example --yes"), &["32 recipients deleted"]);
-    wait_for("room", PATIENCE, || site.send_at(1, ANN, &flood).is_ok());
+    wait_for("room", || site.send_at(1, ANN, &flood).is_ok());
     assert_eq!(said(panel, "quarantine list --json").lines().count(), 2);
 }

@@ -2,7 +2,7 @@
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::fleet::{Fleet, PATIENCE};
+use jepsen_style_tests::fleet::Fleet;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::tools::{files_contain, wait_for};
 
@@ -37,7 +37,7 @@ fn p1_p3_mail_is_in_both_datacenters_at_its_250_and_is_erased_in_both() {
     let verdict = judge(&history, &customer.taken());
     verdict.assert_good();
     assert_eq!(verdict.extra_copies(), 0);
-    wait_for("all six nodes to erase both", PATIENCE, || {
+    wait_for("all six nodes to erase both", || {
         ["ams", "fra"].iter().all(|name| holders(&fleet, name, ".canary-") == 0)
     });
 }

@@ -2,7 +2,6 @@
 
 use std::fmt::Write;
 use std::process::Output;
-use std::time::Duration;
 
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
@@ -48,13 +47,9 @@ fn unknown_mailboxes_are_refused_at_once() {
     assert!(!early.status.success() && said(&early).contains("has no recipient list"), "{}", said(&early));
 
     write(MAILBOXES);
-    wait_for("all nodes to know what lists are", Duration::from_secs(20), || {
-        load(&nodes, &[]).status.success()
-    });
+    wait_for("all nodes to know what lists are", || load(&nodes, &[]).status.success());
     for id in 1..=3 {
-        wait_for("a refusal for good", Duration::from_secs(20), || {
-            rcpt(&nodes, id, "eve@test.example") == Some(550)
-        });
+        wait_for("a refusal for good", || rcpt(&nodes, id, "eve@test.example") == Some(550));
         for known in ["user0", "User9999", "user5000+news", "postmaster"] {
             assert_eq!(rcpt(&nodes, id, &format!("{known}@test.example")), Some(250), "{known} at node {id}");
         }
@@ -79,9 +74,7 @@ fn unknown_mailboxes_are_refused_at_once() {
     assert!(tried.status.success() && said(&tried).contains("0 more, 5000 less"), "{}", said(&tried));
     assert_eq!(rcpt(&nodes, 2, "user9999@test.example"), Some(250), "nothing was changed");
     assert!(load(&nodes, &["--force"]).status.success());
-    wait_for("it to be refused", Duration::from_secs(20), || {
-        rcpt(&nodes, 2, "user9999@test.example") == Some(550)
-    });
+    wait_for("it to be refused", || rcpt(&nodes, 2, "user9999@test.example") == Some(550));
     for (what, address) in [("add", "new@test.example"), ("remove", "user1@test.example")] {
         let done = nodes.ask(&["mailbox", what, address]);
         assert!(done.status.success(), "{}", said(&done));
@@ -92,16 +85,12 @@ fn unknown_mailboxes_are_refused_at_once() {
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
     for id in 1..=3 {
-        wait_for("a refusal for good", Duration::from_secs(10), || {
-            rcpt(&nodes, id, "user1@test.example") == Some(550)
-        });
+        wait_for("a refusal for good", || rcpt(&nodes, id, "user1@test.example") == Some(550));
         assert_eq!(rcpt(&nodes, id, "new@test.example"), Some(250));
     }
     let listed = nodes.ask(&["mailbox", "list", "test.example"]).stdout;
     assert_eq!(String::from_utf8_lossy(&listed).lines().count(), MAILBOXES / 2);
     assert!(nodes.ask(&["mailbox", "drop", "test.example"]).status.success());
-    wait_for("everybody to be taken", Duration::from_secs(20), || {
-        rcpt(&nodes, 3, "eve@test.example") == Some(250)
-    });
+    wait_for("everybody to be taken", || rcpt(&nodes, 3, "eve@test.example") == Some(250));
     assert!(nodes.ask(&["mailbox", "list"]).stdout.is_empty());
 }

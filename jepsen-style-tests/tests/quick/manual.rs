@@ -15,7 +15,7 @@ use jepsen_style_tests::tools::{programs, wait_for};
 use tempfile::TempDir;
 use toml::{Table, Value};
 
-use crate::common::tools::{NOWHERE, TIMEOUT, run, said};
+use crate::common::tools::{NOWHERE, run, said};
 use crate::examples::{Step, blocks, read_page, run_in_bash, steps, with_ports};
 
 /// Pages whose examples have tests of their own.
@@ -54,7 +54,7 @@ fn start_nodes(base_port: u16) -> Nodes {
     for line in message.repeat(3) {
         assert!(client.say(&format!("{line}\r\n")).unwrap() < 400);
     }
-    wait_for("a failed attempt", TIMEOUT, || run(&nodes, "queue shape").contains("down"));
+    wait_for("a failed attempt", || run(&nodes, "queue shape").contains("down"));
     nodes
 }
 

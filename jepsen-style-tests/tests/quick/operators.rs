@@ -24,14 +24,14 @@ fn p1_what_is_removed_for_one_domain_stays_for_others() {
     {
         assert_eq!(client.transact(name, &to, &message(name, 500)).outcome, Outcome::Ok);
     }
-    wait_for("the one that can go", Duration::from_secs(20), || customer.count() == 1);
+    wait_for("the one that can go", || customer.count() == 1);
     let remove = |domain: &str| nodes.remove_queued(&["--to-domain", domain]);
     assert_eq!((remove("here.example"), remove("away.example")), (0, 1));
     assert_eq!(nodes.queued(), Some(2));
     let listed = nodes.ask(&["queue", "list", "--json", "--to-domain", "far.example"]);
     assert_eq!(String::from_utf8_lossy(&listed.stdout).lines().count(), 2, "{listed:?}");
     assert_eq!(remove("far.example"), 2);
-    nodes.wait_drained(Duration::from_secs(10));
+    nodes.wait_drained();
     // Who names a message that is not there hears so, and who has read enough hears nothing.
     assert_eq!(nodes.ask(&["queue", "list", "--id", "00000000000000ZZ"]).status.code(), Some(1));
     let mut check = Command::new(binary());
@@ -50,7 +50,7 @@ fn a_node_that_is_starting_hears_signals() {
     let mut nodes = Nodes::prepare(|_, text| text);
     nodes.start(1);
     let waits = "waiting for all initial members";
-    wait_for(waits, Duration::from_secs(20), || nodes.stderr(1).contains(waits));
+    wait_for(waits, || nodes.stderr(1).contains(waits));
     let pid = nodes.pid(1).unwrap();
     assert!(signal("HUP", pid));
     std::thread::sleep(Duration::from_millis(500));

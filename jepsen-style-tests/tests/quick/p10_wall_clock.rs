@@ -24,11 +24,11 @@ fn p10_a_wrong_wall_clock_expires_nothing() {
     let before = date();
     // Mail waits for 15 days.
     (1..=3).for_each(|id| nodes.set_clock(id, 20 * 24));
-    wait_for("the wrong time in the leader's log", Duration::from_secs(20), || date() > before);
+    wait_for("the wrong time in the leader's log", || date() > before);
     // Some looks at what is too old.
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(nodes.queued(), Some(1));
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert_eq!(customer.count(), 1);
 }

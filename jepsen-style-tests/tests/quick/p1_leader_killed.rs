@@ -80,7 +80,7 @@ fn p1_p4_p5_ten_leaders_killed_under_load() {
     let mut victims = Vec::new();
     for _ in 0..KILLS {
         // The three nodes are up and each client has been served since the last kill.
-        wait_for("all nodes to be healthy", Duration::from_secs(30), || {
+        wait_for("all nodes to be healthy", || {
             nodes.status().is_some_and(|s| {
                 s["accepting"] == true
                     && s["nodes"].as_array().is_some_and(|n| n.iter().all(|n| n["healthy"] == true))
@@ -90,14 +90,14 @@ fn p1_p4_p5_ten_leaders_killed_under_load() {
         shared.victim.store(victim, Ordering::SeqCst);
         shared.open.store(0, Ordering::SeqCst);
         shared.hold.store(true, Ordering::SeqCst);
-        wait_for("every client of a surviving node to have a message open", Duration::from_secs(30), || {
+        wait_for("every client of a surviving node to have a message open", || {
             shared.open.load(Ordering::SeqCst) as u64 >= 2 * CLIENTS_PER_NODE
         });
         nodes.kill(victim);
         let before = shared.history.lock().unwrap().len();
         shared.hold.store(false, Ordering::SeqCst);
         victims.push((victim, before));
-        wait_for("the next 250", Duration::from_secs(20), || {
+        wait_for("the next 250", || {
             let history = shared.history.lock().unwrap();
             history[before..].iter().any(|s| s.node != victim && s.outcome == Outcome::Ok)
         });
@@ -106,7 +106,7 @@ fn p1_p4_p5_ten_leaders_killed_under_load() {
     }
     shared.stop.store(true, Ordering::SeqCst);
     clients.into_iter().for_each(|c| c.join().unwrap());
-    nodes.wait_drained(Duration::from_secs(60));
+    nodes.wait_drained();
     let history = shared.history.lock().unwrap().clone();
     let verdict = judge(&history, &customer.taken());
     verdict.assert_good();

@@ -2,7 +2,6 @@
 //! leaves the receiving node.
 
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::customer::Customer;
@@ -69,7 +68,7 @@ fn p2_two_nodes_have_synced_before_the_250() {
                 .unwrap()
         })
         .collect();
-    wait_for("strace to see the nodes work", Duration::from_secs(10), || {
+    wait_for("strace to see the nodes work", || {
         (1..=3).all(|id| std::fs::metadata(file(id)).is_ok_and(|m| m.len() > 0))
     });
     let mut client = Client::connect(2, &nodes.smtp(2)).unwrap();

@@ -8,7 +8,7 @@ use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, wait_for};
+use jepsen_style_tests::tools::{files_contain, wait_for, wait_within};
 
 #[test]
 fn p3_canaries_wait_on_two_nodes_and_are_gone_from_all() {
@@ -37,10 +37,10 @@ fn p3_canaries_wait_on_two_nodes_and_are_gone_from_all() {
     let asleep = (1..=3).find(|id| *id != leader).unwrap();
     nodes.kill(asleep);
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
     let awake: Vec<u64> = (1..=3).filter(|id| *id != asleep).collect();
-    wait_for("erasure on the living nodes", Duration::from_secs(10), || {
+    wait_within("erasure on the living nodes", Duration::from_secs(10), || {
         history.iter().all(|s| awake.iter().all(|id| !files_contain(&nodes.data(*id), &canary(s))))
     });
     assert!(
@@ -48,7 +48,7 @@ fn p3_canaries_wait_on_two_nodes_and_are_gone_from_all() {
         "the sleeper still has them"
     );
     nodes.start(asleep);
-    wait_for("erasure on the node that was down", Duration::from_secs(20), || {
+    wait_within("erasure on the node that was down", Duration::from_secs(20), || {
         history.iter().all(|s| !files_contain(&nodes.data(asleep), &canary(s)))
     });
     for s in &history {
@@ -84,9 +84,9 @@ fn p1_all_nodes_killed_while_mail_waits() {
         nodes.start(id);
     }
     nodes.wait_accepting();
-    wait_for("all of it to be known", Duration::from_secs(20), || nodes.queued() == Some(30));
+    wait_for("all of it to be known", || nodes.queued() == Some(30));
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     let verdict = judge(&history, &customer.taken());
     verdict.assert_good();
     assert_eq!(verdict.duplicated, [], "without a crash in a transaction each copy is taken once");

@@ -1,7 +1,5 @@
 //! P8: large messages that arrive together share a bounded memory.
 
-use std::time::Duration;
-
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
@@ -36,6 +34,6 @@ fn p8_large_messages_share_little_memory() {
     }
     let taken = history.iter().filter(|sent| sent.outcome == Outcome::Ok).count();
     assert!(taken >= 10, "{taken} of 12 were taken");
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }

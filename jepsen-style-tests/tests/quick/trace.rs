@@ -1,15 +1,12 @@
 //! `trace` tells a message's story from all nodes, and `receipt verify` checks it offline.
 
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
 
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{files_contain, free_port, signal, wait_for};
 use serde_json::{Value, json};
-
-const PATIENCE: Duration = Duration::from_secs(40);
 
 /// Sends a message over TLS. Returns its queue id.
 fn send(nodes: &Nodes, node: u64, name: &str, recipients: &[&str]) -> String {
@@ -43,7 +40,7 @@ fn events<'a>(story: &'a Value, kind: &str) -> Vec<&'a Value> {
 /// Waits until `count` nodes hold no copy of `id`. Returns its story.
 fn story_when_gone(nodes: &Nodes, id: &str, count: usize) -> Value {
     let mut story = Value::Null;
-    wait_for("the copies to be gone", PATIENCE, || {
+    wait_for("the copies to be gone", || {
         story = trace(nodes, &[id])["messages"][0].clone();
         let states = column(&story["copies"], "state");
         states.iter().filter(|state| **state == "erased" || **state == "no_copy").count() == count
@@ -64,13 +61,9 @@ fn a_story_is_told_from_arrival_to_erasure_and_its_receipt_verifies_offline() {
     let entry = nodes.wait_leader() % 3 + 1;
     customer.set_down(true);
     let id = send(&nodes, entry, "first", &["inbox", "defer", "bounce"]);
-    wait_for("a copy on each node", PATIENCE, || {
-        (1..=3).all(|n| files_contain(&nodes.data(n), b"canary-first"))
-    });
+    wait_for("a copy on each node", || (1..=3).all(|n| files_contain(&nodes.data(n), b"canary-first")));
     customer.set_down(false);
-    wait_for("each erasure", PATIENCE, || {
-        (1..=3).all(|n| nodes.maillog(n).contains(&format!("{id}: erased")))
-    });
+    wait_for("each erasure", || (1..=3).all(|n| nodes.maillog(n).contains(&format!("{id}: erased"))));
     let story = story_when_gone(&nodes, &id, 3);
     assert_eq!(story["missing"], json!([]));
     assert_eq!(column(&story["recipients"], "state"), ["bounced", "delivered", "delivered"]);
@@ -173,9 +166,7 @@ fn a_trace_says_what_an_absent_node_a_crash_and_the_retention_leave_out() {
     let mut nodes = Nodes::start_all(customer.address());
     let away = nodes.wait_leader() % 3 + 1;
     let id = send(&nodes, away, "first", &["inbox"]);
-    wait_for("the journal's batch", PATIENCE, || {
-        files_contain(&nodes.data(away).join("trace"), b"acknowledged")
-    });
+    wait_for("the journal's batch", || files_contain(&nodes.data(away).join("trace"), b"acknowledged"));
     nodes.kill(away);
     let absent = format!("Node {away} did not answer");
     expect(
@@ -201,7 +192,7 @@ fn a_trace_says_what_an_absent_node_a_crash_and_the_retention_leave_out() {
     nodes.wait_accepting();
     let without = send(&nodes, 1, "second", &["inbox"]);
     expect(nodes.insist(&["cluster", "remove", "3", "--force"]), 0, &[]);
-    wait_for("the removal to be told", PATIENCE, || {
+    wait_for("the removal to be told", || {
         trace(&nodes, &[&without])["messages"][0]["missing"]
             .to_string()
             .contains("Node 3 is no longer a member")
@@ -213,7 +204,7 @@ fn a_trace_says_what_an_absent_node_a_crash_and_the_retention_leave_out() {
         edit(&nodes, node, &|text| format!("{text}\n[trace]\nkeep = \"{keep}\"\n"));
         assert!(signal("HUP", nodes.pid(node).unwrap()));
     }
-    wait_for("the records to expire", PATIENCE, || {
+    wait_for("the records to expire", || {
         (1..=2).all(|node| !files_contain(&nodes.data(node).join("trace"), id.as_bytes()))
     });
     expect(nodes.ask(&["trace", &id]), 1, &["Node 1 keeps no journal", "Node 2 has no records from before"]);
@@ -242,7 +233,7 @@ fn stdout_and_stderr_are_streams_and_a_trace_needs_no_log_file() {
     let _third = Running(third.stdout(std::fs::File::create(&captured).unwrap()).spawn().unwrap());
     (1..=2).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
-    wait_for("node 3 to listen", PATIENCE, || Client::connect(3, &nodes.smtp(3)).is_ok());
+    wait_for("node 3 to listen", || Client::connect(3, &nodes.smtp(3)).is_ok());
     nodes.route("test.example", &destination.smtp(1));
     let ids = [1, 2, 3].map(|node| send(&nodes, node, &format!("m{node}"), &["inbox"]));
     assert!(nodes.stderr(2).contains(&format!("{}: acknowledged", ids[1])));

@@ -9,7 +9,7 @@ use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, binary, older_binary};
 use jepsen_style_tests::tools::wait_for;
 
-use crate::common::rolling::{Load, TIMEOUT, restart};
+use crate::common::rolling::{Load, restart};
 
 /// Runs an operator's command with one version's program, and returns its output.
 fn operate(program: &Path, nodes: &Nodes, words: &str) -> String {
@@ -24,7 +24,7 @@ fn transfer_to(leader: u64, nodes: &Nodes) {
     if nodes.wait_leader() != leader {
         operate(&binary(), nodes, &format!("cluster transfer --to {leader}"));
     }
-    wait_for("the chosen leader", TIMEOUT, || nodes.leader() == Some(leader));
+    wait_for("the chosen leader", || nodes.leader() == Some(leader));
 }
 
 /// Has `leader` lead while every node accepts mail, and while both programs set and list routes.
@@ -34,11 +34,11 @@ fn lead(leader: u64, nodes: &Nodes, load: &Load, older: &Path) {
     let delivered = || nodes.maillog(leader).matches("status=sent").count();
     let before = delivered();
     load.wait_accepted(35);
-    wait_for("the leader's deliveries", TIMEOUT, || delivered() >= before + 100);
+    wait_for("the leader's deliveries", || delivered() >= before + 100);
     for (n, [writer, reader]) in [[older, &binary()], [&binary(), older]].into_iter().enumerate() {
         let domain = format!("d{n}-{before}-{leader}.example");
         operate(writer, nodes, &format!("route set {domain} --to 127.0.0.1:1 --tls require --max-rate 5/s"));
-        wait_for("the other program to list the route", TIMEOUT, || {
+        wait_for("the other program to list the route", || {
             let routes = operate(reader, nodes, "route list");
             routes.lines().any(|line| line.starts_with(&domain) && line.contains("max-rate 5/s"))
         });
@@ -66,7 +66,7 @@ fn p1_p4_a_rolling_upgrade_loses_nothing_and_repeats_nothing() {
     }
     nodes.wait_level(level_of(&nodes, 3).unwrap());
     load.wait_accepted(100);
-    assert_eq!(load.finish(|| nodes.wait_drained(TIMEOUT), &customer).duplicated, []);
+    assert_eq!(load.finish(|| nodes.wait_drained(), &customer).duplicated, []);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn p1_p4_a_rolling_upgrade_of_a_fleet_loses_nothing_and_repeats_nothing() {
                 let delivered = || fleet.nodes(name).maillog(leader).matches("status=sent").count();
                 let before = delivered();
                 load.wait_accepted(5);
-                wait_for("the leader's deliveries", TIMEOUT, || delivered() >= before + 5);
+                wait_for("the leader's deliveries", || delivered() >= before + 5);
                 fleet.wait_well();
                 fleet.route(&format!("{name}-{upgraded}-{leader}.example"), customer.address());
                 operate(&older, fleet.nodes(name), "fleet status");
@@ -121,5 +121,5 @@ fn a_fleet_that_is_wholly_upgraded_under_a_hold_can_go_back() {
     fleet.wait_well();
     run_on(&mut fleet, &binary(), &all);
     operate(&binary(), fleet.nodes("lv"), "upgrade finish");
-    wait_for("the new level", TIMEOUT, || level(&fleet, "la") > before && level(&fleet, "lv") > before);
+    wait_for("the new level", || level(&fleet, "la") > before && level(&fleet, "lv") > before);
 }

@@ -203,7 +203,7 @@ fn acts(nodes: &Nodes) -> Vec<String> {
 }
 
 fn wait_for_act(nodes: &Nodes, act: &str) {
-    wait_for(act, TIMEOUT, || acts(nodes).iter().any(|found| found == act));
+    wait_for(act, || acts(nodes).iter().any(|found| found == act));
 }
 
 /// Sends a line to the admin port of node `id`.
@@ -239,7 +239,7 @@ pub(crate) fn answer(nodes: &Nodes, id: u64, name: &str, line: &str) -> String {
 /// Sends a request to the leader, and follows it if it has changed.
 fn leaders_answer(nodes: &Nodes, leader: &mut u64, name: &str, request: &str) -> String {
     let mut said = String::new();
-    wait_for("the leader's answer", TIMEOUT, || {
+    wait_for("the leader's answer", || {
         said = answer(nodes, *leader, name, &format!("{{\"request\":{request}}}"));
         let leads = !said.contains("not_leader");
         if !leads {
@@ -370,7 +370,7 @@ fn removed_held_and_returned_mail_names_its_operator_in_both_logs() {
     let remove = format!("queue remove --id {}", ids[0]);
     succeeded(run_as(&nodes, "support", "queue retry --all"));
     succeeded(run_as(&nodes, "oncall", "route remove test.example --hold"));
-    wait_for("the removal", TIMEOUT, || {
+    wait_for("the removal", || {
         run_as(&nodes, "support", &format!("{remove} --yes")).stdout.starts_with(b"1 removed")
     });
     succeeded(run_as(&nodes, "oncall", "route remove test.example --bounce"));
@@ -391,7 +391,7 @@ fn removed_held_and_returned_mail_names_its_operator_in_both_logs() {
             );
         }
     }
-    wait_for("the DSNs", TIMEOUT, || senders.count() == 2);
+    wait_for("the DSNs", || senders.count() == 2);
     assert!(senders.taken().iter().all(|dsn| !String::from_utf8_lossy(&dsn.octets).contains("oncall")));
 
     let since = |time| succeeded(nodes.ask(&["audit", "--json", "--since", time])).lines().count();
@@ -431,7 +431,7 @@ fn acts_are_recorded_across_a_lost_quorum_a_hang_up_and_crashes() {
     nodes.kill(2);
 
     succeeded(run_as(&nodes, "oncall", "node resume 1"));
-    wait_for("the spooled act", TIMEOUT, || {
+    wait_for("the spooled act", || {
         json_lines(&nodes.ask(&["audit", "--json"]))
             .iter()
             .any(|act| act["action"] == "node resume" && act["record"].is_null())
@@ -468,10 +468,8 @@ fn p6_acts_work_and_are_recorded_on_full_disks() {
     nodes.wait_level(AUDIT_LEVEL);
     queue_mail(&nodes, &["r"]);
     disks.iter().for_each(|disk| drop(disk.fill()));
-    wait_for("mail to be refused", TIMEOUT, || {
-        nodes.status().is_some_and(|status| status["accepting"] == false)
-    });
-    wait_for("the removal", TIMEOUT, || {
+    wait_for("mail to be refused", || nodes.status().is_some_and(|status| status["accepting"] == false));
+    wait_for("the removal", || {
         nodes.ask(&["queue", "remove", "--all", "--yes"]).stdout.starts_with(b"1 removed")
     });
     wait_for_act(&nodes, "operator: queue remove --all: done 1");

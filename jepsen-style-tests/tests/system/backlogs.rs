@@ -3,7 +3,6 @@
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::peers::exim::Exim;
 use jepsen_style_tests::peers::far_host::{FarHost, Quirk};
 use jepsen_style_tests::peers::odd_host::{PIPELINING, good, host, log};
@@ -55,7 +54,7 @@ fn p1_each_reply_counts_for_its_own_message_with_and_without_the_setting() {
         let refused = [(2, "bounce1"), (10, "spam1"), (20, "spam2"), (21, "bounce2"), (30, "bounce3")];
         refused.iter().for_each(|(at, name)| all.insert(*at, name.to_string()));
         release_backlog(&nodes, "test.example", &all, &host.address);
-        nodes.wait_drained(PATIENCE);
+        nodes.wait_drained();
         assert_eq!(recipients(&host), names(40));
         let log = log(&nodes);
         let ahead = host.seen().ahead;
@@ -96,7 +95,7 @@ fn p1_a_host_that_stumbles_gets_each_message_once_and_is_remembered() {
         send(&nodes, &format!("d{n}.example"), &names(12));
     }
     hosts.iter().for_each(|it| it.2.seen().is_down = false);
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     for (quirk, good, host) in &hosts {
         assert_eq!((recipients(host), host.seen().ahead), (names(12), good + 1), "{quirk:?} after {good}");
     }
@@ -113,7 +112,7 @@ fn a_refusal_of_a_used_connection_bounces_nothing() {
             _ => good(line),
         });
         release_backlog(&nodes, "test.example", &names(5), &address);
-        nodes.wait_drained(PATIENCE);
+        nodes.wait_drained();
     }
     assert_eq!(log(&nodes).matches("status=sent (250 Taken").count(), 10);
 }
@@ -123,7 +122,7 @@ fn p8_a_slow_reply_does_not_hold_the_next_message() {
     let nodes = start("max_connections_per_destination = 2");
     let host = FarHost::start(Quirk::Stalls, 0);
     release_backlog(&nodes, "test.example", &names(20), &host.address);
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     assert_eq!(recipients(&host), names(20));
     assert!(host.seen().ahead > 0);
 }
@@ -134,21 +133,21 @@ fn p4_after_an_outage_all_connections_return_and_a_handover_repeats_nothing() {
     let host = FarHost::start(Quirk::None, 0);
     host.seen().delay = Duration::from_millis(300);
     release_backlog(&nodes, "test.example", &names(500), &host.address);
-    wait_for("all connections", PATIENCE, || host.seen().open == 20);
+    wait_for("all connections", || host.seen().open == 20);
     host.seen().is_down = true;
-    wait_for("the outage", PATIENCE, || host.seen().open == 0);
+    wait_for("the outage", || host.seen().open == 0);
     std::thread::sleep(Duration::from_secs(2));
     let before = host.seen().taken.len();
     let began = Instant::now();
     host.seen().is_down = false;
-    wait_for("all connections", PATIENCE, || host.seen().open == 20);
+    wait_for("all connections", || host.seen().open == 20);
     let needed = recipients(&host).len() - before;
     let ahead = host.seen().ahead;
     println!("20 connections after {:.1?} and {needed} messages", began.elapsed());
     assert!(needed < 100);
-    wait_for("envelopes that go ahead", PATIENCE, || host.seen().ahead > ahead + 20);
+    wait_for("envelopes that go ahead", || host.seen().ahead > ahead + 20);
     assert!(nodes.insist(&["cluster", "transfer"]).status.success());
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     assert_eq!(recipients(&host), names(500));
 }
 
@@ -163,7 +162,7 @@ fn p7_a_message_without_a_last_line_end_still_goes_in_chunks() {
     let text = |n: usize| format!("Subject: {n}\r\n\r\nThe end{}", if n % 4 == 3 { "" } else { "\r\n" });
     (0..12).for_each(|n| drop(client.transact("m", &[&n.to_string()], text(n).as_bytes()).id.unwrap()));
     nodes.route("test.example", host.address());
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     assert!(
         host.taken().iter().all(|it| it.octets.ends_with(text(it.recipient.parse().unwrap()).as_bytes()))
     );
@@ -181,12 +180,12 @@ fn postfix_and_exim_take_a_backlog_without_stumbling() {
     };
     for address in [postfix.address(), exim.address()] {
         release_backlog(&nodes, "test.example", &names(20), &address);
-        nodes.wait_drained(PATIENCE);
+        nodes.wait_drained();
     }
     assert_eq!(log(&nodes).matches("status=sent").count(), 40);
     assert!((1..=3).all(|id| !nodes.stderr(id).contains("stumbles")));
     // Both offer CHUNKING, so only an envelope that went ahead has DATA.
-    wait_for("the end of the session", PATIENCE, || postfix.maillog().contains("mail=20 rcpt=20 data=17"));
+    wait_for("the end of the session", || postfix.maillog().contains("mail=20 rcpt=20 data=17"));
     assert_eq!(exim.log().matches(" K ").count(), 3, "{}", exim.log());
 }
 
@@ -208,5 +207,5 @@ fn p8_a_hundred_silent_servers_delay_no_other() {
         client.transact("m", &Vec::from_iter(all.iter().map(String::as_str)), &message("m", 500)).id.unwrap();
     }
     send(&nodes, "test.example", &names(5));
-    wait_for("the mail of the other domain", PATIENCE, || well.count() == 5);
+    wait_for("the mail of the other domain", || well.count() == 5);
 }

@@ -9,7 +9,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::{Outcome, Sent};
-use jepsen_style_tests::panel::{PATIENCE, Panel};
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::run::nodes::{Nodes, binary};
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{program, secret, wait_for};
@@ -93,7 +93,7 @@ fn reply(nodes: &Nodes, id: u64, recipient: &str) -> u16 {
 }
 
 fn wait_reply(nodes: &Nodes, id: u64, recipient: &str, code: u16) {
-    wait_for(&format!("{code} for {recipient}"), PATIENCE, || reply(nodes, id, recipient) == code);
+    wait_for(&format!("{code} for {recipient}"), || reply(nodes, id, recipient) == code);
 }
 
 /// Gives each node files of its own, apart from the operator's, and saves them as the manual says.
@@ -134,7 +134,7 @@ fn while_sending(addresses: [String; 3], work: impl FnOnce(&dyn Fn(&str, Outcome
             let from = history.lock().unwrap().len();
             let has =
                 |id| history.lock().unwrap()[from..].iter().any(|it| it.node == id && it.outcome == outcome);
-            wait_for(what, PATIENCE, || (1..=3).all(has));
+            wait_for(what, || (1..=3).all(has));
         });
     });
     std::mem::take(&mut history.lock().unwrap())
@@ -208,7 +208,7 @@ fn the_runbook_restores_the_service_after_a_rotation_and_no_sender_gets_a_5yz() 
         follow(nodes, "6. ");
     });
     assert!(!history.iter().any(|sent| matches!(sent.outcome, Outcome::Fail(500..))), "{history:?}");
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     let last = history.iter().rfind(|sent| sent.outcome == Outcome::Ok).unwrap();
     let has_name = |octets: &[u8]| memchr::memmem::find(octets, last.name.as_bytes()).is_some();
     assert!(panel.server.taken().iter().any(|taken| has_name(&taken.octets)));
@@ -236,6 +236,7 @@ fn lost_cluster() -> Nodes {
     fs::write(nodes.dir().join("names"), names).unwrap();
     let setup = "cp node-1.toml operator.toml; holdfast mailbox load test.example names
                  holdfast pki operator clerk --role queue; holdfast backup full.backup --unencrypted";
+    fs::remove_file(nodes.dir().join("backup.key")).unwrap();
     run(&nodes, setup, 0);
     assert_refused(&nodes, "holdfast restore full.backup --yes", "has routes or customers");
     lose_all_disks(&mut nodes);
@@ -284,7 +285,7 @@ fn a_restore_that_is_interrupted_defers_mail_and_goes_on_under_another_leader() 
     run(&nodes, "holdfast audit --verify", 0);
 
     [leader, other].into_iter().for_each(|id| nodes.kill(id));
-    let rescued = run(&nodes, "holdfast backup last.backup --allow-stale", 0);
+    let rescued = run(&nodes, "holdfast backup last.backup --allow-stale --unencrypted", 0);
     assert!(rescued.contains("without a quorum") && rescued.contains("6,000 mailboxes"));
 }
 
@@ -305,7 +306,7 @@ fn an_empty_cluster_defers_strangers_and_refuses_a_bad_backup_whole() {
         fs::write(nodes.dir().join("bad.backup"), bytes).unwrap();
         assert_refused(&nodes, "holdfast restore bad.backup --yes", reason);
     }
-    for command in ["backup other.backup", "restore full.backup --yes"] {
+    for command in ["backup other.backup --unencrypted", "restore full.backup --yes"] {
         assert_refused(
             &nodes,
             &format!("holdfast {command} --identity pki/operator-clerk.pem"),
@@ -314,7 +315,7 @@ fn an_empty_cluster_defers_strangers_and_refuses_a_bad_backup_whole() {
     }
     assert_refused(&nodes, "holdfast restore full.backup", "--yes");
     run(&nodes, "holdfast restore full.backup --dry-run", 0);
-    assert_refused(&nodes, "holdfast backup full.backup", "has never had a route");
+    assert_refused(&nodes, "holdfast backup full.backup --unencrypted", "has never had a route");
     assert!(fs::read(&file).unwrap() == whole && !run(&nodes, "ls; holdfast audit", 0).contains("partial"));
     assert!(!run(&nodes, "holdfast audit", 0).contains("restore"));
     assert_eq!([1, 2, 3].map(|id| reply(&nodes, id, "a@example.org")), [451; 3]);

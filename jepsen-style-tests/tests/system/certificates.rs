@@ -14,8 +14,6 @@ use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{program, wait_for};
 use serde_json::Value;
 
-const PATIENCE: Duration = Duration::from_secs(90);
-
 /// Returns a command that runs in the cluster's directory, with the operator's copy of node 1's file.
 fn command(nodes: &Nodes, line: &str) -> Command {
     let mut command = Command::new(binary());
@@ -40,7 +38,7 @@ fn shell(dir: &Path, script: &str) -> String {
 }
 
 fn wait_check(nodes: &Nodes, code: i32) {
-    wait_for(&format!("status --check to exit with {code}"), PATIENCE, || {
+    wait_for(&format!("status --check to exit with {code}"), || {
         std::thread::sleep(Duration::from_millis(200));
         command(nodes, "status --check").output().unwrap().status.code() == Some(code)
     });
@@ -101,13 +99,13 @@ fn under_traffic(nodes: &Nodes, work: &dyn Fn()) {
             };
             (stop, scope.spawn(send))
         });
-        wait_for("mail before", PATIENCE, || customer.count() >= 10);
+        wait_for("mail before", || customer.count() >= 10);
         work();
         let count = customer.count();
-        wait_for("mail afterwards", PATIENCE, || customer.count() >= count + 10);
+        wait_for("mail afterwards", || customer.count() >= count + 10);
         clients.map(|(_stop, client)| client).into_iter().flat_map(|client| client.join().unwrap()).collect()
     });
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     let verdict = judge(&history, &customer.taken());
     verdict.assert_good();
     let errors = history.iter().filter(|sent| sent.outcome != Outcome::Ok).count();
@@ -269,7 +267,7 @@ fn start_expired(nodes: &mut Nodes, id: u64) {
     let remedy = format!("`holdfast pki renew --node {id}` on the machine that has ca.key. This node waits");
     let before = nodes.stderr(id).matches(&remedy).count();
     nodes.start(id);
-    wait_for(&remedy, PATIENCE, || nodes.stderr(id).matches(&remedy).count() > before);
+    wait_for(&remedy, || nodes.stderr(id).matches(&remedy).count() > before);
 }
 
 #[test]
@@ -292,10 +290,10 @@ fn one_command_brings_back_a_cluster_in_which_everything_has_expired() {
         assert_eq!(run(&nodes, remedy, 0).matches("starts now").count(), 3);
         wait_check(&nodes, 0);
     }
-    wait_for("the audit records", PATIENCE, || run(&nodes, "audit", 0).contains("pki renew: install"));
+    wait_for("the audit records", || run(&nodes, "audit", 0).contains("pki renew: install"));
     let customer = Customer::start();
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     judge(&[sent], &customer.taken()).assert_good();
 }
 
@@ -307,8 +305,8 @@ fn only_nodes_that_are_allowed_to_renew_themselves_do() {
     assert!(nodes.stderr(1).contains("has no successor"));
     run(&nodes, "pki renew --all --lifetime 20s", 0);
     nodes.stop(2);
-    wait_for("node 1 to renew itself", PATIENCE, || nodes.stderr(1).contains("renewed itself"));
-    wait_for("node 3 to expire", PATIENCE, || {
+    wait_for("node 1 to renew itself", || nodes.stderr(1).contains("renewed itself"));
+    wait_for("node 3 to expire", || {
         std::thread::sleep(Duration::from_secs(1));
         column(&nodes, "cluster", "state") == ["valid", "expired"]
     });

@@ -102,7 +102,7 @@ fn confirmed_names_appear_in_the_log_and_in_received() {
                 .map(|t| String::from_utf8(t.octets).unwrap())
                 .find(|t| t.contains(&id))
         };
-        wait_for("the message", TIMEOUT, || copy().is_some());
+        wait_for("the message", || copy().is_some());
         let tag = if address.contains(':') { "IPv6:" } else { "" };
         let header = format!("Received: from c.example ({host} [{tag}{address}])").replace("unknown ", "");
         assert_eq!(copy().unwrap().lines().next(), Some(&*header));
@@ -124,7 +124,7 @@ fn confirmed_names_appear_in_the_log_and_in_received() {
     ] {
         expect(1, send(connect(&listeners[0], address), "NOOP"), host, address);
         let name = format!("{host}[{address}]");
-        wait_for("the disconnect", TIMEOUT, || nodes.maillog(1).contains(&format!("disconnect from {name}")));
+        wait_for("the disconnect", || nodes.maillog(1).contains(&format!("disconnect from {name}")));
         let log = nodes.maillog(1);
         assert!(log.lines().find(|line| line.contains(&name)).unwrap().contains(": connect from "), "{log}");
     }
@@ -146,7 +146,5 @@ fn confirmed_names_appear_in_the_log_and_in_received() {
     expect(2, send(connect(&listeners[1], "192.0.2.30"), "NOOP"), "unknown", "192.0.2.30");
     assert_eq!(["30.2.0.192", "21.2.0.192", "127.in-addr"].map(queries), [0; 3]);
     let _silent = connect(&listeners[2], "192.0.2.1");
-    wait_for("a silent client's name", TIMEOUT, || {
-        nodes.maillog(3).contains("connect from mail.plain.test[")
-    });
+    wait_for("a silent client's name", || nodes.maillog(3).contains("connect from mail.plain.test["));
 }

@@ -40,7 +40,7 @@ fn who_is_in_the_middle_of_a_message_may_end_it() {
     client.send(b"Subject: late\r\n\r\nlate\r\n.\r\n").unwrap();
     assert_eq!((client.reply().unwrap(), client.reply().unwrap()), (250, 421));
     assert_eq!(nodes.wait_exit(1, Duration::from_secs(30)), Some(0));
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert_eq!(customer.count(), 1);
 }
 
@@ -76,7 +76,7 @@ fn a_drained_node_takes_no_mail_and_leads_only_if_it_must() {
     let mut greeting = [0; 4];
     TcpStream::connect(nodes.smtp(first)).unwrap().read_exact(&mut greeting).unwrap();
     assert_eq!(&greeting, b"421 ", "who comes is sent away");
-    wait_for("another one to lead", Duration::from_secs(20), || {
+    wait_for("another one to lead", || {
         let status = nodes.status().unwrap_or_default();
         let all = status["nodes"].as_array().cloned().unwrap_or_default();
         let is_out =
@@ -94,7 +94,7 @@ fn a_drained_node_takes_no_mail_and_leads_only_if_it_must() {
     let (done, said) = node(&nodes, &["drain", "--force"], others[0]);
     assert!(done, "{said}");
     let last = others[1];
-    wait_for("the last one to lead", Duration::from_secs(20), || nodes.leader() == Some(last));
+    wait_for("the last one to lead", || nodes.leader() == Some(last));
     let (done, said) = {
         let output = nodes.ask(&["cluster", "transfer", "--to", &first.to_string()]);
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
@@ -106,13 +106,13 @@ fn a_drained_node_takes_no_mail_and_leads_only_if_it_must() {
     send(&nodes, last, "past-two");
     nodes.kill(last);
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     nodes.start(last);
-    wait_for("the one that is not drained to lead", Duration::from_secs(30), || nodes.leader() == Some(last));
+    wait_for("the one that is not drained to lead", || nodes.leader() == Some(last));
     let (done, said) = node(&nodes, &["resume"], first);
     assert!(done && said.contains("takes mail again"), "{said}");
     send(&nodes, first, "back");
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert_eq!(customer.count(), 3);
 }
 

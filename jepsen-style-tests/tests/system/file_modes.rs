@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
@@ -40,7 +39,7 @@ fn mail_log(nodes: &Nodes, id: u64) -> PathBuf {
 }
 
 fn wait_for_indexes(nodes: &Nodes) {
-    wait_for("all indexes to be ready", Duration::from_secs(30), || {
+    wait_for("all indexes to be ready", || {
         let all = nodes.status().and_then(|status| status["nodes"].as_array().cloned()).unwrap_or_default();
         all.len() == 3 && all.iter().all(|node| node["index"] == "ready")
     });
@@ -113,6 +112,6 @@ fn files_are_created_private_and_loose_modes_are_tightened_at_start() {
     assert_eq!((mode(&outside), mode(&outside.join("db"))), (0o755, 0o644), "a link was followed");
 
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }

@@ -63,7 +63,7 @@ impl Relay {
     /// Waits for the message to `local`. Returns our `Received` field and the bytes after it.
     fn delivered(&self, local: &str) -> (String, String) {
         let find = || self.customer.taken().into_iter().find(|copy| copy.recipient == local);
-        wait_for(&format!("mail for {local}"), TIMEOUT, || find().is_some());
+        wait_for(&format!("mail for {local}"), || find().is_some());
         let text = String::from_utf8(find().unwrap().octets).unwrap();
         let (received, rest) = text.split_once(" +0000\r\n").unwrap();
         (received.into(), rest.into())
@@ -207,7 +207,7 @@ fn p7_bare_line_ends_are_normalized_and_end_no_message() {
         assert_eq!(send(&internal, "smuggled", &dots(400_000, "\n"), chunk), 552, "the added CRs count");
         assert_eq!(send(&internal, "smuggled", "A: b\n\n\0\r\n", chunk), 550);
     }
-    relay.nodes.wait_drained(TIMEOUT);
+    relay.nodes.wait_drained();
     assert!(relay.customer.taken().iter().all(|copy| copy.recipient != "smuggled"));
 }
 

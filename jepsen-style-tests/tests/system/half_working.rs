@@ -17,8 +17,6 @@ use jepsen_style_tests::tools::wait_for;
 
 use crate::audit;
 
-const PATIENCE: Duration = Duration::from_secs(90);
-
 /// Three machines, whose mail goes to a named host.
 struct Site {
     hosts: Hosts,
@@ -70,34 +68,34 @@ impl Site {
     }
 
     fn wait_red(&self, words: &str) {
-        wait_for(words, PATIENCE, || self.is_red_with(words));
+        wait_for(words, || self.is_red_with(words));
     }
 
     fn wait_green(&self) {
-        wait_for("a green status", PATIENCE, || self.nodes.ask(&["status", "--check"]).status.success());
+        wait_for("a green status", || self.nodes.ask(&["status", "--check"]).status.success());
     }
 
     fn wait_for_another_leader(&self) {
-        wait_for("another leader", PATIENCE, || self.nodes.leader().is_some_and(|it| it != self.leader));
+        wait_for("another leader", || self.nodes.leader().is_some_and(|it| it != self.leader));
     }
 
     /// Sends to node `id` until it takes a message, and waits until the customer has all.
     fn relay_at(&mut self, id: u64) {
-        wait_for("a 250", PATIENCE, || {
+        wait_for("a 250", || {
             let name = format!("m{:04}", self.sent.len());
             let Ok(mut client) = Client::connect(id, &self.nodes.smtp(id)) else { return false };
             self.sent.push(client.transact(&name, &["r"], &message(&name, 900)));
             self.sent.last().is_some_and(|it| it.outcome == Outcome::Ok)
         });
         let accepted = self.sent.iter().filter(|it| it.outcome == Outcome::Ok).count();
-        wait_for("the delivery", PATIENCE, || self.customer.count() >= accepted);
+        wait_for("the delivery", || self.customer.count() >= accepted);
     }
 
     /// Mends the network, and checks that all is well again without an operator.
     fn finish(self) {
         self.hosts.mend().unwrap();
         self.wait_green();
-        self.nodes.wait_drained(PATIENCE);
+        self.nodes.wait_drained();
         judge(&self.sent, &self.customer.taken()).assert_good();
     }
 }
@@ -114,7 +112,7 @@ fn a_slow_follower_is_named_and_elects_a_leader() {
     let drain = site.nodes.ask(&["node", "drain", &well.to_string()]);
     assert!(String::from_utf8_lossy(&drain.stderr).contains("its disk takes"), "{drain:?}");
     let metric = || site.nodes.metrics(slow).unwrap_or_default();
-    wait_for("the metric", PATIENCE, || metric().contains("holdfast_work_failing{work=\"sync\"} 1"));
+    wait_for("the metric", || metric().contains("holdfast_work_failing{work=\"sync\"} 1"));
     site.nodes.kill(site.leader);
     site.relay_at(well);
     site.nodes.start(site.leader);
@@ -171,7 +169,7 @@ fn a_node_behind_a_wrong_mtu_does_not_speak_for_its_cluster() {
     site.relay_at(2);
     site.drop_packets(1, "tcp dport 2510");
     site.drop_packets(1, "tcp sport 2510");
-    wait_for("the view of the others", PATIENCE, || site.is_red_with("PROBLEM: node 1 does not answer"));
+    wait_for("the view of the others", || site.is_red_with("PROBLEM: node 1 does not answer"));
     site.finish();
 }
 
@@ -190,7 +188,7 @@ fn a_follower_behind_a_narrow_link_is_named() {
 fn a_flapping_follower_stays_named_between_its_outages() {
     let Some(mut site) = Site::start() else { return };
     let [flapping, well] = site.followers;
-    wait_for("a problem while the node runs", PATIENCE, || {
+    wait_for("a problem while the node runs", || {
         for is_paused in [true, false] {
             site.nodes.pause(flapping, is_paused);
             std::thread::sleep(Duration::from_secs(4));

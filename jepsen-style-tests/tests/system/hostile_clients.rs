@@ -8,7 +8,7 @@ use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, wait_for};
+use jepsen_style_tests::tools::{free_port, wait_for, wait_within};
 
 fn connect(nodes: &Nodes) -> TcpStream {
     let stream = TcpStream::connect(nodes.smtp(1)).unwrap();
@@ -159,7 +159,7 @@ fn who_sends_a_message_before_it_is_asked_for_is_let_go() {
     assert!(!said.contains("354 End") && !said.contains("500"), "{said}");
     let said = say(2);
     assert!(said.contains("queued as"), "without greet_pause nobody has to wait: {said}");
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert_eq!(customer.count(), 1);
 }
 
@@ -206,7 +206,7 @@ fn sessions_of_a_client_have_a_bound_and_those_of_all() {
         assert_eq!(greeted().unwrap_err(), *b"421");
         assert!(nodes.status().is_some(), "operators are let in all the same");
         drop(held);
-        wait_for("room", Duration::from_secs(10), || greeted().is_ok());
+        wait_for("room", || greeted().is_ok());
     }
 }
 
@@ -228,7 +228,7 @@ fn sessions_behind_a_filter_have_the_same_bound() {
     let held = ["192.0.2.7", "192.0.2.7", "192.0.2.7", "192.0.2.8"].map(comes);
     assert_eq!(held.each_ref().map(|(_, code)| *code), [220, 220, 421, 220]);
     drop(held);
-    wait_for("room", Duration::from_secs(10), || comes("192.0.2.7").1 == 220);
+    wait_for("room", || comes("192.0.2.7").1 == 220);
 }
 
 /// While strangers take all the sessions that they may have, others are served; and the silent ones have to go soon.
@@ -254,11 +254,11 @@ fn silent_strangers_make_room() {
     }
     let mut client = Client::connect(1, &own).unwrap();
     assert_eq!(client.transact("own", &["r"], &message("own", 900)).outcome, Outcome::Ok);
-    wait_for("room for strangers", Duration::from_secs(40), || Client::connect(1, &nodes.smtp(1)).is_ok());
+    wait_for("room for strangers", || Client::connect(1, &nodes.smtp(1)).is_ok());
     assert!(began.elapsed() > Duration::from_secs(9), "{:?}", began.elapsed());
     assert_eq!(strangers[0].reply().unwrap(), 421);
     let mut others = Vec::new();
-    wait_for("room for many", Duration::from_secs(24).saturating_sub(began.elapsed()), || {
+    wait_within("room for many", Duration::from_secs(24).saturating_sub(began.elapsed()), || {
         others.extend(Client::connect(1, &nodes.smtp(1)));
         others.len() >= 5
     });
@@ -358,7 +358,7 @@ fn replies_do_not_depend_on_how_octets_are_cut() {
     for seed in 1..12 {
         assert_eq!(replies(&|at| 1 + (at * 31 + seed * 17) % 37), whole, "cut as {seed} has it");
     }
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert_eq!(customer.count(), 2 * 13);
     let mut bodies: Vec<Vec<u8>> = customer.taken().iter().map(|taken| taken.octets.clone()).collect();
     bodies.iter_mut().for_each(|octets| drop(octets.drain(..own_octets(octets))));
@@ -380,7 +380,7 @@ fn who_asks_for_tls_and_begins_none_is_let_go() {
     let mut stream = connect(&nodes);
     stream.write_all(b"EHLO c.example\r\nSTARTTLS\r\n").unwrap();
     let mut said = String::new();
-    wait_for("STARTTLS to be answered", Duration::from_secs(20), || {
+    wait_for("STARTTLS to be answered", || {
         let mut octet = [0];
         stream.read_exact(&mut octet).unwrap();
         said.push(octet[0].into());
@@ -391,12 +391,10 @@ fn who_asks_for_tls_and_begins_none_is_let_go() {
     stream.write_all(session.as_bytes()).unwrap();
     let rest = rest(&mut stream);
     assert!(!["250", "354", "221", "500"].iter().any(|code| rest.contains(code)), "{rest:?}");
-    wait_for("its end in the log", Duration::from_secs(20), || {
-        nodes.maillog(1).contains("lost connection from")
-    });
+    wait_for("its end in the log", || nodes.maillog(1).contains("lost connection from"));
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
     assert_eq!(client.transact("good", &["r"], &message("good", 900)).outcome, Outcome::Ok);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert_eq!(customer.count(), 1);
 }
 
@@ -423,7 +421,7 @@ fn who_is_nobody_may_send_nowhere_else() {
     let one_of_ours = says(b"PROXY TCP4 127.0.0.9 127.0.0.1 9 25\r\n");
     assert!(one_of_ours.contains("250 2.1.5"), "{one_of_ours}");
     for nobody in [&b"PROXY UNKNOWN\r\n"[..], b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"] {
-        wait_for("a refusal for good", Duration::from_secs(20), || {
+        wait_for("a refusal for good", || {
             let said = says(nobody);
             assert!(!said.contains("250 2.1.5") && said.contains("221 "), "{said}");
             said.contains("550 5.7.1")

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use jepsen_style_tests::tools::{self, skip, wait_for};
+use jepsen_style_tests::tools::{self, skip, wait_within};
 
 use crate::runs::{harness, lacking};
 
@@ -90,7 +90,7 @@ fn interrupt(nemesis: &str, signal: &str, more: &[&str]) {
     assert!(!child.wait().unwrap().success());
     let mut rest = Vec::new();
     let gone = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        wait_for("everything to be gone", Duration::from_secs(20), || {
+        wait_within("everything to be gone", Duration::from_secs(20), || {
             rest = [left(child.id()), clocks_of(&made, &earlier_clocks)].concat();
             rest.is_empty()
         });

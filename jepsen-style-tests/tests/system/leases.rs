@@ -10,9 +10,8 @@ use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, program, ready, wait_for};
+use jepsen_style_tests::tools::{PATIENCE, free_port, program, ready, wait_for, wait_within};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 /// Distances from a node's SMTP port to its other ports, as `init` sets them.
 const PEER_PORT: u16 = 10;
 const ADMIN_PORT: u16 = 20;
@@ -24,7 +23,7 @@ fn port(nodes: &Nodes, id: u64, distance: u16) -> u16 {
 /// Connects as soon as `address` listens, and returns the replies to EHLO and QUIT.
 fn first_ehlo(address: &str) -> String {
     let mut stream = None;
-    wait_for("the SMTP port", PATIENCE, || {
+    wait_for("the SMTP port", || {
         stream = TcpStream::connect(address).ok();
         stream.is_some()
     });
@@ -45,7 +44,7 @@ fn a_new_cluster_serves_its_first_clients_at_the_newest_feature_level() {
     (1..=3).for_each(|id| nodes.start(id));
     let clients = [1, 2, 3].map(|id| nodes.smtp(id)).map(|to| std::thread::spawn(move || first_ehlo(&to)));
     let mut status = None;
-    wait_for("the first status", PATIENCE, || {
+    wait_for("the first status", || {
         status = nodes.status();
         status.is_some()
     });
@@ -115,21 +114,21 @@ fn p6_a_cut_off_leader_stops_claiming_to_lead_and_take_mail() {
             text.lines().find_map(|line| line.strip_prefix(&format!("holdfast_{name} "))?.parse::<u8>().ok())
         })
     };
-    wait_for("the leader's gauges", PATIENCE, || gauges() == [Some(1); 3]);
+    wait_for("the leader's gauges", || gauges() == [Some(1); 3]);
     let earlier = nodes.stderr(leader).len();
     let has_logged = |text: &str| nodes.stderr(leader)[earlier..].contains(text);
     let pause_followers = |pauses| (1..=3).filter(|id| *id != leader).for_each(|id| nodes.pause(id, pauses));
 
     pause_followers(true);
     // The simulation checks the exact time. This limit only excludes the 10 s after which MAIL fails.
-    wait_for("/ready to fail", Duration::from_secs(8), || {
+    wait_within("/ready to fail", Duration::from_secs(8), || {
         let answer = ready(health(leader));
         answer.starts_with("HTTP/1.1 503 ") && answer.ends_with("no quorum\n")
     });
     assert_eq!(gauges(), [Some(0); 3]);
-    wait_for("the warning", PATIENCE, || has_logged("no quorum answered within the lease"));
+    wait_for("the warning", || has_logged("no quorum answered within the lease"));
 
     pause_followers(false);
-    wait_for("/ready to pass", PATIENCE, || ready(health(leader)).starts_with("HTTP/1.1 200 "));
-    wait_for("the all-clear", PATIENCE, || has_logged("this node leads") || has_logged("this node follows"));
+    wait_for("/ready to pass", || ready(health(leader)).starts_with("HTTP/1.1 200 "));
+    wait_for("the all-clear", || has_logged("this node leads") || has_logged("this node follows"));
 }

@@ -2,7 +2,6 @@
 
 use std::io::Write;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::peers::knot::key_digest;
@@ -69,7 +68,7 @@ fn who_logs_in_may_send_anywhere() {
     }
     let (done, said) = send("u@anywhere.example", &[]);
     assert!(!done && said.contains("530 5.7.0 Authentication required"), "{said}");
-    wait_for("both copies", Duration::from_secs(20), || customer.count() == 2);
+    wait_for("both copies", || customer.count() == 2);
     assert!(String::from_utf8_lossy(&customer.taken()[0].octets).contains("with ESMTPSA id"));
     assert!(far.maillog(1).contains("client=localhost[127.0.0.1], sasl_username=ann"));
 
@@ -95,10 +94,10 @@ fn who_logs_in_may_send_anywhere() {
     assert!(done && far.maillog(1).contains("Trusted TLS connection established from"), "{said}");
     let (done, said) = show(3);
     assert!(!done && said.contains("530 5.7.0"), "{said}");
-    wait_for("its copy", Duration::from_secs(20), || customer.count() == 3);
+    wait_for("its copy", || customer.count() == 3);
 
     // Operators find a user's mail among that of others.
-    far.wait_drained(Duration::from_secs(30));
+    far.wait_drained();
     far.route("parked.example", "127.0.0.1:1");
     assert!(
         send("u@parked.example", &right).0
@@ -123,12 +122,10 @@ fn who_logs_in_may_send_anywhere() {
     let mut client = Client::connect(1, &near.smtp(1)).unwrap();
     let sent = client.transact("by-way-of-another", &["r"], &message("by-way-of-another", 500));
     assert_eq!(sent.outcome, Outcome::Ok);
-    wait_for("a reason to wait", Duration::from_secs(20), || {
-        log(&near).contains("gets no password without a certificate")
-    });
+    wait_for("a reason to wait", || log(&near).contains("gets no password without a certificate"));
     assert_eq!(log(&far).matches("sasl_username").count(), logins, "nobody has said a password");
     near.set_route("test.example", &["--to", &server, "--tls", "verify", "--pin", &digest]);
-    [&near, &far].iter().for_each(|nodes| nodes.wait_drained(Duration::from_secs(30)));
+    [&near, &far].iter().for_each(|nodes| nodes.wait_drained());
     assert_eq!(customer.count(), 4);
     assert!(!log(&near).contains("good word"));
 }

@@ -9,7 +9,7 @@ use jepsen_style_tests::peers::knot::certificate;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, program, signal, wait_for};
+use jepsen_style_tests::tools::{free_port, program, signal, wait_for, wait_within};
 
 /// Asks node 1 for a path, with this certificate if any.
 fn get(curl: &Path, nodes: &Nodes, path: &str, identity: Option<(&str, &str)>) -> Output {
@@ -43,19 +43,19 @@ fn a_load_balancer_hears_who_takes_mail() {
     };
     // While it waits for the others to form a cluster with.
     nodes.start(1);
-    wait_for("it to live", Duration::from_secs(10), || ask("/live") == "alive\n200");
+    wait_for("it to live", || ask("/live") == "alive\n200");
     assert_eq!(ask("/ready"), "starting\n503");
     (2..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
-    wait_for("it to take mail", Duration::from_secs(10), || ask("/ready") == "takes mail\n200");
+    wait_for("it to take mail", || ask("/ready") == "takes mail\n200");
     let held: Vec<Client> = std::iter::from_fn(|| Client::connect(1, &nodes.smtp(1)).ok()).collect();
     assert_eq!((ask("/live"), ask("/ready")), ("alive\n200".into(), "too many sessions\n503".into()));
     drop(held);
-    wait_for("room", Duration::from_secs(10), || ask("/ready") == "takes mail\n200");
+    wait_for("room", || ask("/ready") == "takes mail\n200");
     // It says that it goes before it does.
     let pid = nodes.pid(1).unwrap();
     assert!(signal("TERM", pid));
-    wait_for("it to say so", Duration::from_secs(6), || ask("/ready") == "shutting down\n503");
+    wait_within("it to say so", Duration::from_secs(6), || ask("/ready") == "shutting down\n503");
     let mut late = Client::connect(1, &nodes.smtp(1)).unwrap();
     assert_eq!(late.reply().unwrap(), 421, "whoever is connected hears of it");
     assert_eq!(nodes.wait_exit(1, Duration::from_secs(30)), Some(0));
@@ -63,7 +63,7 @@ fn a_load_balancer_hears_who_takes_mail() {
     nodes.wait_accepting();
     nodes.kill(2);
     nodes.kill(3);
-    wait_for("node 1 to miss the others", Duration::from_secs(20), || ask("/ready") == "no quorum\n503");
+    wait_for("node 1 to miss the others", || ask("/ready") == "no quorum\n503");
     assert_eq!(ask("/live"), "alive\n200");
 }
 
@@ -83,7 +83,7 @@ fn a_monitoring_system_reads_a_nodes_metrics() {
     assert_eq!(client.transact("one", &["r"], &message("one", 900)).outcome, Outcome::Ok);
     let monitoring = Some(("monitoring.crt", "monitoring.key"));
     let down = format!("holdfast_route_down{{hosts=\"{}\",status=\"4.4.2\"}} 1", customer.address());
-    wait_for("the leader to say that a route is down", Duration::from_secs(20), || {
+    wait_for("the leader to say that a route is down", || {
         // Only the leader knows of routes, and it may be that already.
         nodes.ask(&["cluster", "transfer", "--to", "1"]);
         String::from_utf8_lossy(&get(&curl, &nodes, "/metrics", monitoring).stdout).contains(&down)
@@ -125,12 +125,11 @@ fn a_monitoring_system_reads_a_nodes_metrics() {
 fn a_failing_background_job_shows_until_it_works_again() {
     let Some(_) = program("curl") else { return };
     let customer = Customer::start();
-    let patience = Duration::from_secs(90);
     let nodes = Nodes::start_all(customer.address());
     let follower = nodes.wait_leader() % 3 + 1;
     let wait_until_failing = |is_failing: bool| {
         let line = format!("holdfast_job_failing{{name=\"uptime\"}} {}", u8::from(is_failing));
-        wait_for(&line, patience, || {
+        wait_for(&line, || {
             nodes.ask(&["status", "--check"]).status.success() != is_failing
                 && nodes.metrics(follower).unwrap().contains(&line)
         });
@@ -139,7 +138,7 @@ fn a_failing_background_job_shows_until_it_works_again() {
 
     // The job cannot write its file while a directory has that name.
     let file = nodes.data(follower).join("uptime");
-    wait_for("the file's replacement", patience, || {
+    wait_for("the file's replacement", || {
         std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file)).is_ok()
     });
     wait_until_failing(true);
@@ -151,7 +150,7 @@ fn a_failing_background_job_shows_until_it_works_again() {
     let mut client = Client::connect(follower, &nodes.smtp(follower)).unwrap();
     assert_eq!(client.transact("one", &["r"], &message("one", 900)).outcome, Outcome::Ok);
     drop(client);
-    wait_for("the delivery", patience, || customer.count() > 0);
+    wait_for("the delivery", || customer.count() > 0);
     for verb in ["drain", "resume"] {
         assert!(nodes.insist(&["node", verb, &follower.to_string()]).status.success());
     }

@@ -2,14 +2,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use jepsen_style_tests::peers::odd_host::{PIPELINING, good, host, log, send};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::tools::wait_for;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Starts a cluster that retries only after an hour, so that all mail goes in its first attempt.
 fn patient_nodes() -> Nodes {
@@ -21,7 +18,7 @@ fn patient_nodes() -> Nodes {
 
 fn wait_logged(nodes: &Nodes, words: &[&str]) {
     let is_logged = || log(nodes).lines().any(|line| words.iter().all(|word| line.contains(word)));
-    wait_for(&words.join(" and "), PATIENCE, is_logged);
+    wait_for(&words.join(" and "), is_logged);
 }
 
 #[test]
@@ -50,7 +47,7 @@ fn mail_that_one_host_defers_goes_to_the_next() {
         nodes.route(&domain, &format!("{first},{}", second.address()));
         for count in 1..=8 {
             send(&nodes, "one", &[&format!("r@{domain}")]);
-            wait_for(reply, PATIENCE, || second.count() == count);
+            wait_for(reply, || second.count() == count);
         }
         let offered = heard.lock().unwrap().iter().filter(|line| line.contains(" MAIL ")).count();
         assert!((1..=4).contains(&offered), "{reply}: a host that keeps deferring got {offered} of 8");
@@ -78,7 +75,7 @@ fn a_backup_bounces_nothing_while_the_first_host_defers() {
     wait_logged(&nodes, &["r0@d.example", "status=deferred", "Temporary lookup failure"]);
     wait_logged(&nodes, &["is passed over", "Relay access denied"]);
     is_repaired.store(true, Ordering::SeqCst);
-    wait_for("all mail to be delivered", PATIENCE, || {
+    wait_for("all mail to be delivered", || {
         nodes.ask(&["queue", "retry", "--all"]);
         nodes.queued() == Some(0)
     });

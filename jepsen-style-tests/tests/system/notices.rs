@@ -8,7 +8,7 @@ use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::Client;
-use jepsen_style_tests::tools::{free_port, wait_for};
+use jepsen_style_tests::tools::{free_port, wait_for, wait_within};
 
 /// Three nodes that all know the newest feature level.
 fn nodes(customer: &Customer) -> Nodes {
@@ -38,7 +38,7 @@ fn notices(customer: &Customer, sender: &str) -> Vec<String> {
 }
 
 fn wait_notices(customer: &Customer, sender: &str, count: usize) -> Vec<String> {
-    wait_for("notices", Duration::from_secs(30), || notices(customer, sender).len() >= count);
+    wait_for("notices", || notices(customer, sender).len() >= count);
     notices(customer, sender)
 }
 
@@ -74,10 +74,10 @@ fn what_is_asked_of_notices_is_passed_on_or_seen_to() {
     assert!(notice.contains("bounce2@") && !notice.contains("bounce1@"), "{notice}");
     // A host that knows of it sees to it.
     customer.set_offers(&["DSN"]);
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     std::thread::sleep(Duration::from_secs(3)); // connections linger
     send(&mut client, "<four@test.example> RET=HDRS ENVID=Q+2B4", &success, MAIL);
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     let commands = customer.commands();
     let has = |line: &str| commands.iter().any(|command| command.starts_with(line));
     assert!(
@@ -120,13 +120,13 @@ fn who_wants_to_hear_of_a_delay_hears_of_it_once() {
     }
     assert!(notice.contains("Will-Retry-Until: ") && !notice.contains("s@test.example"), "{notice}");
     // The notice was handed off, and all nodes know that.
-    wait_for("two messages to wait", Duration::from_secs(20), || nodes.queued() == Some(2));
+    wait_for("two messages to wait", || nodes.queued() == Some(2));
     nodes.kill(nodes.wait_leader());
     nodes.wait_accepting();
     std::thread::sleep(Duration::from_secs(6));
     assert_eq!(["one", "two"].map(|sender| notices(&senders_own, sender).len()), [1, 0]);
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     assert_eq!(customer.count(), 3);
 }
 
@@ -144,7 +144,7 @@ fn p8_a_message_comes_back_once_however_many_refuse_it() {
     let to: Vec<&str> = to.iter().map(String::as_str).collect();
     let text = "all of it, again and again\r\n".repeat(2000);
     send(&mut client, "<one@test.example> RET=FULL", &to, format!("Subject: x\r\n\r\n{text}").as_bytes());
-    nodes.wait_drained(Duration::from_secs(60));
+    nodes.wait_drained();
     let notices = notices(&customer, "one");
     let octets = notices.iter().map(String::len).sum::<usize>();
     // Each is told of by name, twice.
@@ -163,7 +163,10 @@ fn p8_notices_that_nobody_takes_are_few() {
     let living = Customer::start_at("127.0.0.2:25");
     let silent = std::net::TcpListener::bind("127.0.0.3:25").unwrap();
     let Some(knot) = Knot::start("living A 127.0.0.2\ndead A 127.0.0.9\n") else { return };
-    let dns = format!("\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n", knot.address());
+    let dns = format!(
+        "\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n[panel]\nprivate_networks = [\"127.0.0.0/8\"]\n",
+        knot.address()
+    );
     let nodes = Nodes::start_with(|_, text| text.replace("[queue]\n", "[queue]\nnotices_max = 4\n") + &dns);
     nodes.route_bouncing("test.example", customer.address());
     nodes.wait_level(4);
@@ -175,7 +178,7 @@ fn p8_notices_that_nobody_takes_are_few() {
     for _ in 0..5 {
         let before = refusals();
         ["<x@[127.0.0.9]>", "<x@dead.plain.test>", "<x@dead.forged.test>"].into_iter().for_each(&mut refused);
-        wait_for("some to be given up", Duration::from_secs(30), || {
+        wait_for("some to be given up", || {
             nodes.queued().is_some_and(|waiting| waiting <= 4) && refusals() >= before + 3
         });
     }
@@ -186,9 +189,9 @@ fn p8_notices_that_nobody_takes_are_few() {
     for _ in 0..12 {
         let before = refusals();
         refused("<x@[127.0.0.3]>");
-        wait_for("it to be refused", Duration::from_secs(30), || refusals() > before);
+        wait_for("it to be refused", || refusals() > before);
     }
-    wait_for("few to wait", Duration::from_secs(10), || nodes.queued().is_some_and(|waiting| waiting <= 10));
+    wait_for("few to wait", || nodes.queued().is_some_and(|waiting| waiting <= 10));
     assert!(told("sender not notified") >= 3);
     drop(silent);
 }
@@ -207,7 +210,7 @@ fn why_a_host_is_down_is_told_of_all_that_wait_for_it() {
         send(&mut client, sender, &["<r@test.example>"], MAIL);
     }
     let why = "closed the connection";
-    wait_for("the reason", Duration::from_secs(8), || {
+    wait_within("the reason", Duration::from_secs(8), || {
         let list = nodes.ask(&["queue", "list"]).stdout;
         String::from_utf8_lossy(&list).lines().filter(|line| line.contains(why)).count() == 3
     });
@@ -228,7 +231,7 @@ fn mail_beyond_ascii_goes_where_it_is_taken() {
     let international = "Subject: gr\u{fc}n\r\n\r\ntext\r\n".as_bytes();
     let to = ["<j\u{fc}rgen@test.example>"];
     send(&mut client, "<one@test.example> SMTPUTF8", &to, international);
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     let commands = customer.commands();
     assert!(
         commands.iter().any(|c| c.starts_with("MAIL FROM:<one@") && c.ends_with(" SMTPUTF8")),
@@ -256,7 +259,7 @@ fn mail_beyond_ascii_goes_where_it_is_taken() {
         four.contains("Status: 5.6.9\r\n") && four.contains("Content-Type: message/global-headers\r\n"),
         "{four}"
     );
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     assert_eq!(customer.taken().iter().filter(|taken| ["r", "s"].contains(&&*taken.recipient)).count(), 2);
 }
 
@@ -273,7 +276,7 @@ fn postfix_asks_and_is_asked() {
     send(&mut client, "<\u{e4}@test.example> SMTPUTF8 ENVID=both", &to, MAIL);
     // Both recipients, and its notice. It says that there is one once that waits, and may have sent it by then.
     let counts = || ["status=sent", "status notification"].map(|what| sink.maillog().matches(what).count());
-    wait_for("the last Postfix to see to it", Duration::from_secs(40), || counts() >= [2 + 1, 1]);
+    wait_for("the last Postfix to see to it", || counts() >= [2 + 1, 1]);
     assert_eq!(counts(), [3, 1], "{}", sink.maillog());
     let log = nodes.maillog(nodes.wait_leader());
     assert!(!log.contains("notification"), "who was told to tell the sender does: {log}");

@@ -10,7 +10,7 @@ use jepsen_style_tests::peers::odd_host::{PIPELINING, good, host, log, send};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{wait_for, wait_within};
 
 #[test]
 fn refusals_before_a_hangup_count() {
@@ -23,7 +23,7 @@ fn refusals_before_a_hangup_count() {
     let nodes = Nodes::start_bouncing(&address);
     nodes.route("client.test.example", &address); // for notices
     send(&nodes, "some", &["no1", "no2", "yes"]);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     let log = log(&nodes);
     for (who, status) in [("no1", "bounced"), ("no2", "bounced"), ("yes", "sent")] {
         let is_told = |line: &str| {
@@ -55,9 +55,9 @@ fn a_hosts_error_limit_delays_no_other_message() {
     nodes.route("test.example", &address);
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     send(&nodes, "many", &["no1", "no2", "no3", "no4", "no5", "no6"]);
-    wait_for("the refusals", Duration::from_secs(20), || log(&nodes).contains("status=deferred (421"));
+    wait_for("the refusals", || log(&nodes).contains("status=deferred (421"));
     send(&nodes, "other", &["r"]);
-    wait_for("the other one", Duration::from_secs(15), || log(&nodes).contains("status=sent"));
+    wait_within("the other one", Duration::from_secs(15), || log(&nodes).contains("status=sent"));
     assert!(heard.lock().unwrap().iter().any(|line| line.ends_with(" .")));
 }
 
@@ -83,7 +83,7 @@ fn a_hosts_error_limit_does_not_starve_later_recipients() {
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     let all: Vec<String> = (0..12).map(|n| format!("no{n}")).chain(["yes".into()]).collect();
     send(&nodes, "many", &all.iter().map(String::as_str).collect::<Vec<_>>());
-    wait_for("who is there", Duration::from_secs(20), || log(&nodes).contains("status=sent"));
+    wait_for("who is there", || log(&nodes).contains("status=sent"));
 }
 
 /// A route's host that wants to know who we are has said nothing of the mail: that waits until an operator has mended it.
@@ -95,7 +95,7 @@ fn a_relay_host_that_wants_a_login_has_mail_wait() {
     });
     let nodes = Nodes::start_all(&address);
     send(&nodes, "waits", &["r"]);
-    wait_for("its answer", Duration::from_secs(20), || log(&nodes).contains("status=deferred (530 5.7.0"));
+    wait_for("its answer", || log(&nodes).contains("status=deferred (530 5.7.0"));
     assert_eq!(nodes.queued(), Some(1));
     assert!(!log(&nodes).contains("status=bounced"));
 }
@@ -114,9 +114,9 @@ fn the_queue_shows_the_current_reason_for_a_wait() {
     let nodes = Nodes::start_all(&address);
     (0..4).for_each(|n| send(&nodes, &format!("m{n}"), &["r"]));
     let is_put_off = || log(&nodes).matches("status=deferred (451").count() >= 4;
-    wait_for("all to be put off", Duration::from_secs(20), is_put_off);
+    wait_for("all to be put off", is_put_off);
     is_away.store(true, Ordering::SeqCst);
-    wait_for("the reason", Duration::from_secs(20), || {
+    wait_for("the reason", || {
         let listed = String::from_utf8(nodes.ask(&["queue", "list", "--json"]).stdout).unwrap();
         let messages = listed.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
         let shown = messages.map(|m| nodes.ask(&["queue", "show", m["id"].as_str().unwrap()]).stdout);
@@ -181,7 +181,7 @@ fn others_go_through(said: &'static str) {
     }
     std::thread::sleep(Duration::from_secs(1));
     send(&nodes, "good", &["r"]);
-    wait_for("the other one", Duration::from_secs(25), || log(&nodes).contains("status=sent"));
+    wait_within("the other one", Duration::from_secs(25), || log(&nodes).contains("status=sent"));
 }
 
 /// RFC 5321 §3.2: some know HELO alone.
@@ -190,7 +190,7 @@ fn a_host_without_ehlo_is_greeted_with_helo() {
     let (address, heard) = host("500 5.5.1 what\r\n", |_, line| good(line));
     let nodes = Nodes::start_all(&address);
     send(&nodes, "old", &["r"]);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     let heard = heard.lock().unwrap();
     assert!(
         heard.iter().any(|line| line.contains("HELO ")) && !log(&nodes).contains("deferred"),
@@ -217,10 +217,10 @@ fn a_deferred_recipient_keeps_its_retry_time_when_others_fail() {
     });
     let nodes = patient_nodes(&address);
     send(&nodes, "one", &["no", "later"]);
-    wait_for("the refusal", Duration::from_secs(20), || log(&nodes).contains("status=bounced"));
+    wait_for("the refusal", || log(&nodes).contains("status=bounced"));
     // Once what became of it is known everywhere, and other mail is sent, its turn would have come.
     send(&nodes, "two", &["r"]);
-    wait_for("other mail", Duration::from_secs(20), || log(&nodes).contains("status=sent"));
+    wait_for("other mail", || log(&nodes).contains("status=sent"));
     // Nor is a route of somebody else; its own was set a moment ago.
     std::thread::sleep(Duration::from_secs(2));
     nodes.route("other.example", &address);
@@ -245,7 +245,7 @@ fn a_host_that_takes_few_recipients_at_a_time_gets_all_at_once() {
     });
     let nodes = patient_nodes(&address);
     send(&nodes, "many", &["a", "b", "c", "d", "e"]);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
 }
 
 /// RFC 3464 §2.3: by name, however many they are.
@@ -263,7 +263,7 @@ fn a_sender_hears_of_each_recipient() {
         let line = format!("Final-Recipient: rfc822; {name}@test.example");
         heard.lock().unwrap().iter().any(|heard| heard.ends_with(&line))
     };
-    wait_for("word of each", Duration::from_secs(20), || names.iter().all(is_told));
+    wait_for("word of each", || names.iter().all(is_told));
 }
 
 /// DATA goes along with MAIL and RCPT. Who takes nobody and still waits for a message gets an empty one (RFC 2920 §3.1), and the next on the same
@@ -281,7 +281,7 @@ fn a_354_without_recipients_gets_an_empty_message() {
         send(&nodes, &format!("somebody{n}"), &["r"]);
     }
     let told = |status: &str| log(&nodes).matches(status).count();
-    wait_for("all", Duration::from_secs(20), || told("status=sent") >= 6 && told("status=bounced") >= 6);
+    wait_for("all", || told("status=sent") >= 6 && told("status=bounced") >= 6);
     let log = log(&nodes);
     assert!(
         !log.contains("to=<no@test.example>, relay=none") && !log.contains("status=deferred (4.5"),
@@ -300,7 +300,7 @@ fn a_host_that_takes_one_message_at_a_time_gets_all_at_once() {
     let nodes = Nodes::start_all(&address);
     let term = nodes.term();
     (0..20).for_each(|n| send(&nodes, &format!("one{n}"), &["r"]));
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     let log = log(&nodes);
     assert!(!log.contains("status=deferred"), "{log}");
     let ends = heard.lock().unwrap().iter().filter(|line| line.ends_with(" .")).count();
@@ -326,7 +326,7 @@ fn a_surplus_reply_counts_for_no_later_message() {
     nodes.route("test.example", &address);
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     (0..5).for_each(|n| send(&nodes, &format!("one{n}"), &["r"]));
-    wait_for("the good ones", Duration::from_secs(20), || log(&nodes).matches("status=sent").count() >= 4);
+    wait_for("the good ones", || log(&nodes).matches("status=sent").count() >= 4);
     // None, if another leader came meanwhile and sent it again.
     assert!(log(&nodes).matches("status=bounced").count() <= 1, "{:?}", heard.lock().unwrap());
 }
@@ -341,9 +341,9 @@ fn a_refusal_before_the_final_dot_counts() {
     let nodes = Nodes::start_bouncing(&address);
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     send(&nodes, "one", &["r"]);
-    wait_for("the refusal", Duration::from_secs(20), || log(&nodes).contains("status=bounced"));
+    wait_for("the refusal", || log(&nodes).contains("status=bounced"));
     send(&nodes, "two", &["r"]);
-    wait_for("the other one", Duration::from_secs(20), || log(&nodes).contains("status=sent"));
+    wait_for("the other one", || log(&nodes).contains("status=sent"));
     assert!(log(&nodes).contains("554 5.7.1 not this one"), "{}", log(&nodes));
     assert!(!heard.lock().unwrap().contains(&"0 .".to_string()));
 }
@@ -364,8 +364,8 @@ fn an_early_lmtp_reply_counts_for_the_first_recipient_only() {
             .lines()
             .any(|line| line.contains(&format!("to=<{to}@test.example>")) && line.contains(what))
     };
-    wait_for("the refusal", Duration::from_secs(20), || is_told("full", "status=bounced (552 5.2.2"));
-    wait_for("the other one", Duration::from_secs(20), || is_told("other", "status=sent"));
+    wait_for("the refusal", || is_told("full", "status=bounced (552 5.2.2"));
+    wait_for("the other one", || is_told("other", "status=sent"));
     assert!(!is_told("other", "status=bounced"));
 }
 
@@ -381,7 +381,7 @@ fn a_refusal_with_a_hangup_during_data_counts() {
     let line = format!("{}\r\n", "x".repeat(70));
     let text = format!("Subject: large\r\n\r\n{}!\r\n{}", line.repeat(2000), line.repeat(200_000));
     assert_eq!(client.transact("large", &["r"], text.as_bytes()).outcome, Outcome::Ok);
-    wait_for("the refusal", Duration::from_secs(20), || log(&nodes).contains("status="));
+    wait_for("the refusal", || log(&nodes).contains("status="));
     assert!(log(&nodes).contains("status=bounced (552 5.3.4 too big for me"), "{}", log(&nodes));
 }
 
@@ -394,7 +394,7 @@ fn no_data_follows_a_refused_sender() {
     });
     let nodes = Nodes::start_all(&address);
     send(&nodes, "one", &["r"]);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert!(!heard.lock().unwrap().contains(&"0 .".to_string()), "{:?}", heard.lock().unwrap());
 }
 
@@ -409,7 +409,7 @@ fn a_busy_connection_is_renewed() {
         send(&nodes, &format!("busy-{n}"), &["r"]);
         std::thread::sleep(Duration::from_millis(300));
     }
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert!(customer.count() == 12 && (3..8).contains(&customer.connections()), "{}", customer.connections());
 }
 
@@ -435,11 +435,11 @@ fn a_host_without_a_greeting_is_skipped() {
     nodes.route("alone.example", &rude);
     nodes.route("test.example", &[refuses, busy, mute, rude, address].join(","));
     send(&nodes, "one", &["r"]);
-    nodes.wait_drained(Duration::from_secs(50));
+    nodes.wait_drained();
     assert!(!log(&nodes).contains("status=deferred"), "{}", log(&nodes));
     assert_eq!(heard.lock().unwrap().iter().filter(|line| line.ends_with(" .")).count(), 1);
     send(&nodes, "two", &["r@alone.example"]);
-    wait_for("the reason", Duration::from_secs(20), || log(&nodes).contains("status=deferred (4.4.2"));
+    wait_for("the reason", || log(&nodes).contains("status=deferred (4.4.2"));
 }
 
 /// RFC 5321 §4.2.1: a word on the mail is one for all hosts of its destination, and one at the greeting is none.
@@ -454,11 +454,11 @@ fn rejected_mail_is_not_offered_to_the_next_host() {
     let nodes = Nodes::start_bouncing(&[strict, next].join(","));
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     send(&nodes, "one", &["r"]);
-    wait_for("the refusal", Duration::from_secs(20), || log(&nodes).contains("status=bounced"));
+    wait_for("the refusal", || log(&nodes).contains("status=bounced"));
     assert!(heard.lock().unwrap().is_empty(), "{:?}", heard.lock().unwrap());
     nodes.route("test.example", &refuses);
     send(&nodes, "two", &["r"]);
-    wait_for("it to wait", Duration::from_secs(20), || log(&nodes).contains("status=deferred (4.4.2"));
+    wait_for("it to wait", || log(&nodes).contains("status=deferred (4.4.2"));
 }
 
 /// RFC 5321 §5.1: nor does one keep the mail from the next that greets and then takes none, or says nothing more.
@@ -476,7 +476,7 @@ fn a_host_that_greets_but_takes_no_mail_is_skipped() {
     for first in [busy, gone, full] {
         nodes.route("test.example", &[&*first, &address].join(","));
         send(&nodes, "one", &["r"]);
-        nodes.wait_drained(Duration::from_secs(20));
+        nodes.wait_drained();
     }
 }
 
@@ -493,7 +493,7 @@ fn p8_a_refusal_with_a_hangup_delays_no_other_mail() {
     nodes.route("test.example", &address);
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     (0..7).for_each(|n| send(&nodes, &format!("one{n}"), &["r"]));
-    wait_for("the last", Duration::from_secs(12), || log(&nodes).contains("status=sent"));
+    wait_within("the last", Duration::from_secs(12), || log(&nodes).contains("status=sent"));
 }
 
 /// An idle connection ends in time, however much mail there is for others.
@@ -528,14 +528,14 @@ fn a_retry_time_survives_a_change_of_leader() {
     let nodes = Nodes::start_with(|_, text| text.replace("retry_min = \"1s\"\nretry_max = \"2s\"", pauses));
     nodes.route("test.example", &address);
     send(&nodes, "one", &["later"]);
-    wait_for("it to be put off", Duration::from_secs(20), || log(&nodes).contains("status=deferred (450"));
+    wait_for("it to be put off", || log(&nodes).contains("status=deferred (450"));
     // That is committed a moment later.
     std::thread::sleep(Duration::from_secs(1));
     let leader = nodes.wait_leader();
     let moved = nodes.insist(&["cluster", "transfer", "--to", &(leader % 3 + 1).to_string()]);
     assert!(moved.status.success(), "{moved:?}");
     send(&nodes, "two", &["r"]);
-    wait_for("other mail", Duration::from_secs(20), || log(&nodes).contains("status=sent"));
+    wait_for("other mail", || log(&nodes).contains("status=sent"));
     let tried = heard.lock().unwrap().iter().filter(|line| line.contains("later@")).count();
     assert_eq!(tried, 1, "{:?}", heard.lock().unwrap());
 }
@@ -550,7 +550,7 @@ fn a_message_without_an_end_of_line_has_an_end() {
         assert!(client.say(&format!("{line}\r\n")).unwrap() < 400);
     }
     assert_eq!(client.say("BDAT 18 LAST\r\nSubject: x\r\n\r\n.end").unwrap(), 250);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     let heard = heard.lock().unwrap();
     assert!(heard.windows(2).any(|two| two == ["0 ..end", "0 ."]), "{heard:?}");
 }
@@ -565,7 +565,7 @@ fn a_refused_data_command_fails_all_recipients() {
     let nodes = Nodes::start_bouncing(&address);
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     send(&nodes, "one", &["r", "s"]);
-    wait_for("the refusals", Duration::from_secs(20), || log(&nodes).matches("status=bounced").count() == 2);
+    wait_for("the refusals", || log(&nodes).matches("status=bounced").count() == 2);
     let heard = heard.lock().unwrap();
     assert!(!heard.iter().any(|line| line.contains("Subject:")), "{heard:?}");
 }
@@ -577,10 +577,8 @@ fn a_host_that_gets_no_mail_is_told_goodbye() {
     let nodes = Nodes::start_all("127.0.0.1:1");
     nodes.set_route("test.example", &["--to", &address, "--tls", "require"]);
     send(&nodes, "secret", &["r"]);
-    wait_for("the last word", Duration::from_secs(20), || {
-        heard.lock().unwrap().contains(&"0 QUIT".to_string())
-    });
-    wait_for("the reason", Duration::from_secs(20), || log(&nodes).contains("TLS is required"));
+    wait_for("the last word", || heard.lock().unwrap().contains(&"0 QUIT".to_string()));
+    wait_for("the reason", || log(&nodes).contains("TLS is required"));
 }
 
 /// RFC 6152 would have it bounced; mail that must not be lost does not die of this.
@@ -593,7 +591,7 @@ fn eight_bits_go_as_they_are_to_who_does_not_offer_to_take_them() {
         assert!(client.say(&format!("{line}\r\n")).unwrap() < 400);
     }
     assert_eq!(client.say("Subject: gr\u{fc}n\r\n\r\ngr\u{fc}n\r\n.\r\n").unwrap(), 250);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     let heard = heard.lock().unwrap();
     assert!(
         heard.contains(&"0 gr\u{fc}n".into()) && !heard.iter().any(|line| line.contains("BODY=")),
@@ -607,7 +605,7 @@ fn a_relay_knows_itself() {
     let nodes = Nodes::start_all("127.0.0.1:1");
     nodes.route("test.example", &nodes.smtp(2));
     send(&nodes, "circle", &["r"]);
-    wait_for("the reason", Duration::from_secs(20), || log(&nodes).contains("4.4.6"));
+    wait_for("the reason", || log(&nodes).contains("4.4.6"));
     let log = log(&nodes);
     assert!(log.contains("is this relay itself") && log.matches("index=").count() == 1, "{log}");
 }

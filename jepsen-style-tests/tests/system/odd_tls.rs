@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::peers::knot::key_digest;
@@ -21,9 +20,9 @@ fn a_handshake_that_failed_once_bounces_nothing() {
     send(&nodes, "waits", &["r"]);
     let asked = || heard.lock().unwrap().iter().filter(|line| line.ends_with("STARTTLS")).count();
     // Several connections may find out at the same time.
-    wait_for("it to be put off", Duration::from_secs(20), || log(&nodes).contains("status=deferred (530"));
+    wait_for("it to be put off", || log(&nodes).contains("status=deferred (530"));
     let before = asked();
-    wait_for("TLS to be tried again", Duration::from_secs(20), || asked() > before);
+    wait_for("TLS to be tried again", || asked() > before);
     assert!(!log(&nodes).contains("bounced"), "{}", log(&nodes));
     assert_eq!(nodes.queued(), Some(1));
 }
@@ -39,7 +38,7 @@ fn a_handshake_that_fails_is_remembered() {
     let nodes = Nodes::start_all(&address);
     for n in 0..15 {
         send(&nodes, &format!("clear{n}"), &["r"]);
-        nodes.wait_drained(Duration::from_secs(20));
+        nodes.wait_drained();
     }
     let said = |what: &str| heard.lock().unwrap().iter().filter(|line| line.ends_with(what)).count();
     // Each leader finds out for itself, in two handshakes.
@@ -61,9 +60,9 @@ fn a_refusal_is_not_put_off_for_want_of_tls_again_and_again() {
     let nodes = Nodes::start_all(&address);
     nodes.route("client.test.example", "127.0.0.1:1"); // notices wait
     send(&nodes, "first", &["r"]);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     send(&nodes, "refused", &["no"]);
-    wait_for("the refusal", Duration::from_secs(20), || {
+    wait_for("the refusal", || {
         send(&nodes, "another", &["r"]);
         log(&nodes).contains("status=bounced")
     });
@@ -133,7 +132,7 @@ fn a_check_fails_where_the_session_is_too_weak_for_the_host() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     send(&nodes, "one", &["r@two.example"]);
     let has_mail = || heard.lock().unwrap().iter().any(|line| line.ends_with(" ."));
-    wait_for("mail at the second host", Duration::from_secs(30), has_mail);
+    wait_for("mail at the second host", has_mail);
 }
 
 /// The replies of a good host whose handshakes all fail.
@@ -239,9 +238,7 @@ fn mail_to_host_of_key(how: &str, make: impl Fn(&Path) -> (PathBuf, PathBuf, Vec
         .spawn()
         .unwrap();
     send(&nodes, "secret", &["r"]);
-    let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        nodes.wait_drained(Duration::from_secs(60))
-    }));
+    let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| nodes.wait_drained()));
     let doctor =
         (how == "drops").then(|| String::from_utf8_lossy(&nodes.ask(&["doctor"]).stdout).into_owned());
     drop(child.kill());

@@ -54,10 +54,10 @@ fn p10_a_removed_route_holds_or_returns_mail_and_loses_none() {
 
     let removed = nodes.insist(&["route", "remove", "test.example", "--hold"]);
     assert_eq!(String::from_utf8_lossy(&removed.stdout).trim(), "3 messages are held");
-    wait_for("the mail to be held", Duration::from_secs(10), || held(&nodes) == Some(3));
+    wait_for("the mail to be held", || held(&nodes) == Some(3));
     assert_eq!(states(&nodes).iter().filter(|state| *state == "\"held\"").count(), 3);
     away.set_down(false);
-    wait_for("the other domain's mail", Duration::from_secs(10), || nodes.queued() == Some(3));
+    wait_for("the other domain's mail", || nodes.queued() == Some(3));
     let mut client = Client::connect(3, &nodes.smtp(3)).unwrap();
     assert_eq!(client.say("MAIL FROM:<>\r\n").unwrap(), 250);
     assert_eq!(client.insist("RCPT TO:<r@test.example>\r\n").unwrap(), 550, "it has no route any more");
@@ -70,7 +70,7 @@ fn p10_a_removed_route_holds_or_returns_mail_and_loses_none() {
     nodes.wait_leader();
     nodes.start(leader);
     std::thread::sleep(Duration::from_secs(9));
-    wait_for("the new leader to hold it", Duration::from_secs(10), || held(&nodes) == Some(3));
+    wait_for("the new leader to hold it", || held(&nodes) == Some(3));
     assert_eq!(customer.count(), 0, "nothing was returned");
     assert_eq!(away.count(), 1, "nothing that is held went where the other domain's mail goes");
     away.set_down(true);
@@ -79,7 +79,7 @@ fn p10_a_removed_route_holds_or_returns_mail_and_loses_none() {
     let leader = nodes.wait_leader();
     let down = [leader, leader % 3 + 1];
     down.iter().for_each(|id| nodes.kill(*id));
-    wait_for("the node that is left to miss the others", Duration::from_secs(20), || {
+    wait_for("the node that is left to miss the others", || {
         nodes.status().is_some_and(|status| status["stale"] == true && status["leader"].is_null())
     });
     assert_eq!(held(&nodes), Some(3));
@@ -87,7 +87,7 @@ fn p10_a_removed_route_holds_or_returns_mail_and_loses_none() {
     nodes.wait_accepting();
 
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
     assert_eq!(customer.count(), 6);
 
@@ -100,7 +100,7 @@ fn p10_a_removed_route_holds_or_returns_mail_and_loses_none() {
         "{}",
         String::from_utf8_lossy(&returned.stderr)
     );
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     let notices = customer.taken();
     let notices: Vec<_> = notices.iter().filter(|taken| taken.recipient == "sender").collect();
     assert_eq!(notices.len(), 2, "one for each message");

@@ -5,7 +5,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
@@ -15,7 +14,6 @@ use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{program, programs, skip, wait_for};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// Messages that fill more than one segment.
 const MESSAGES_MAX: usize = 40;
 
@@ -32,7 +30,7 @@ fn has_unwritten_extents(filefrag: &Path, path: &Path) -> bool {
 fn unwrite_spare(data: &Path) -> PathBuf {
     let [active, spare] = ["segment-000000", "segment-000001"].map(|name| data.join(name));
     let bytes = active.metadata().unwrap().len();
-    wait_for("a spare segment", TIMEOUT, || spare.metadata().is_ok_and(|spare| spare.len() == bytes));
+    wait_for("a spare segment", || spare.metadata().is_ok_and(|spare| spare.len() == bytes));
     assert!(is_blank(&spare));
     let arguments = ["--zero-range", "--length", &bytes.to_string()];
     assert!(Command::new("fallocate").args(arguments).arg(&spare).status().unwrap().success());
@@ -70,9 +68,9 @@ fn survives_a_power_cut(mkfs: &[&str], options: &'static str) {
     nodes.wait_accepting();
     let customer = Customer::start();
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
-    wait_for("erasure", TIMEOUT, || disks.iter().all(|disk| !disk.medium_contains(b"canary-within")));
+    wait_for("erasure", || disks.iter().all(|disk| !disk.medium_contains(b"canary-within")));
 }
 
 #[test]

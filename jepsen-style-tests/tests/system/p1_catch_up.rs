@@ -9,7 +9,7 @@ use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, free_port, program, root, wait_for};
+use jepsen_style_tests::tools::{files_contain, free_port, program, root, wait_for, wait_within};
 
 #[test]
 fn p1_a_follower_beyond_the_floor_gets_what_is_still_queued() {
@@ -27,7 +27,7 @@ fn p1_a_follower_beyond_the_floor_gets_what_is_still_queued() {
         let name = format!("passed{n:03}");
         history.push(client.transact(&name, &["r"], &message(&name, 800)));
     }
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     // What follows waits for a destination that is away.
     nodes.route("test.example", away.address());
     for n in 0..20 {
@@ -41,11 +41,9 @@ fn p1_a_follower_beyond_the_floor_gets_what_is_still_queued() {
         let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
         nodes.iter().find(|n| n["id"] == leader).and_then(|n| n["floor_index"].as_u64()).unwrap_or(0)
     };
-    wait_for("the floor to pass the sleeper", Duration::from_secs(30), || {
-        nodes.status().is_some_and(|s| behind(&s) > 400)
-    });
+    wait_for("the floor to pass the sleeper", || nodes.status().is_some_and(|s| behind(&s) > 400));
     nodes.start(asleep);
-    wait_for("the bodies to be fetched", Duration::from_secs(30), || {
+    wait_for("the bodies to be fetched", || {
         (0..20).all(|n| files_contain(&nodes.data(asleep), format!("canary-waiting{n:02}-line").as_bytes()))
     });
     assert!(
@@ -57,14 +55,14 @@ fn p1_a_follower_beyond_the_floor_gets_what_is_still_queued() {
         let nodes = status["nodes"].as_array()?.clone();
         nodes.iter().find(|n| n["id"] == id)?["last_index"].as_u64()
     };
-    wait_for("the sleeper to catch up", Duration::from_secs(20), || {
+    wait_for("the sleeper to catch up", || {
         last(asleep).is_some() && last(asleep) >= last(leader).map(|i| i.saturating_sub(3))
     });
     // The other two hold it alone now.
     nodes.kill(leader);
     nodes.wait_leader();
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }
 
@@ -143,7 +141,7 @@ fn p1_a_snapshot_that_breaks_off_goes_on_where_it_was() {
         history.push(client.transact(&name, &["r"], &message(&name, body)));
     }
     assert!(history.iter().all(|s| s.outcome == Outcome::Ok));
-    wait_for("the floor to pass the sleeper", Duration::from_secs(30), || {
+    wait_for("the floor to pass the sleeper", || {
         node(&nodes, leader).is_some_and(|n| n["floor_index"].as_u64() > Some(bodies as u64 / 2))
     });
     // Its disk is slow, so that the transfer takes its time.
@@ -159,7 +157,7 @@ fn p1_a_snapshot_that_breaks_off_goes_on_where_it_was() {
     });
     nodes.start(asleep);
     let all = (bodies * body) as u64;
-    wait_for("a part of it to come", Duration::from_secs(60 + mib as u64 / 10), || {
+    wait_within("a part of it to come", Duration::from_secs(60 + mib as u64 / 10), || {
         node(&nodes, asleep).is_some_and(|n| n["live_body_bytes"].as_u64() > Some(all / 3))
     });
     let first_grew = kib(&nodes, leader, "VmHWM").saturating_sub(before[0]);
@@ -173,7 +171,7 @@ fn p1_a_snapshot_that_breaks_off_goes_on_where_it_was() {
     let said = "the bodies of a snapshot are here";
     let mut clients: Vec<_> = (0..8).map(|_| Client::connect(other, &nodes.smtp(other)).unwrap()).collect();
     let mut more = 0;
-    wait_for("the rest to come", Duration::from_secs(60 + mib as u64), || {
+    wait_within("the rest to come", Duration::from_secs(60 + mib as u64), || {
         // The first 50 do not wait, so that they precede the end of the transfer on a busy machine too.
         if more > 50 {
             std::thread::sleep(Duration::from_millis(75));
@@ -200,7 +198,7 @@ fn p1_a_snapshot_that_breaks_off_goes_on_where_it_was() {
     assert_eq!(field("bodies="), bodies + early, "{line}");
     assert!(field("fetched=") > 0 && field("fetched=") < bodies * 3 / 4, "{line}");
     let here = std::time::Instant::now();
-    wait_for("the sleeper to catch up", Duration::from_secs(30 + mib as u64 / 10), || {
+    wait_within("the sleeper to catch up", Duration::from_secs(30 + mib as u64 / 10), || {
         // Of one moment: the leader's log goes on by itself.
         let Some(status) = nodes.status() else { return false };
         let all = status["nodes"].as_array().unwrap();
@@ -228,7 +226,7 @@ fn p1_a_snapshot_that_breaks_off_goes_on_where_it_was() {
     let data = whole - kib(&nodes, asleep, "RssFile");
     assert!(data < (96 << 10) + 3 * bodies, "{data} KiB");
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(Duration::from_secs(60 + mib as u64));
+    nodes.wait_drained_within(Duration::from_secs(60 + mib as u64));
     judge(&history, &customer.taken()).assert_good();
 }
 
@@ -252,14 +250,14 @@ fn p6_a_former_leader_keeps_nothing_for_its_snapshots() {
         let name = format!("waiting{n:03}");
         assert_eq!(client.transact(&name, &["r"], &message(&name, 120_000)).outcome, Outcome::Ok);
     }
-    wait_for("the floor to pass the sleeper", Duration::from_secs(30), || {
+    wait_for("the floor to pass the sleeper", || {
         node(&nodes, leader).is_some_and(|n| n["floor_index"].as_u64() > Some(waiting / 2))
     });
     let file = nodes.config(asleep);
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, text.replace("[storage]", "[storage]\nsync_delay = \"1s\"")).unwrap();
     nodes.start(asleep);
-    wait_for("a part of the snapshot to come", Duration::from_secs(60), || {
+    wait_for("a part of the snapshot to come", || {
         node(&nodes, asleep).is_some_and(|n| n["live_body_bytes"].as_u64() > Some(waiting * 120_000 / 5))
     });
     nodes.kill(asleep);
@@ -274,7 +272,7 @@ fn p6_a_former_leader_keeps_nothing_for_its_snapshots() {
         let name = format!("passed{n:03}");
         assert_eq!(client.transact(&name, &["r@passes.example"], &message(&name, 800)).outcome, Outcome::Ok);
     }
-    wait_for("the former leader to let go", Duration::from_secs(30), || {
+    wait_for("the former leader to let go", || {
         node(&nodes, leader).is_some_and(|n| n["floor_index"].as_u64() > Some(handed_over + 100))
     });
 }
@@ -328,18 +326,16 @@ fn p1_a_follower_that_missed_much_is_back_in_seconds() {
         assert!(status.unwrap().success());
     };
     load(missed);
-    nodes.wait_drained(Duration::from_secs(60 + missed / 1000));
+    nodes.wait_drained_within(Duration::from_secs(60 + missed / 1000));
     nodes.route("test.example", away.address());
     load(waiting);
-    wait_for("the floor to pass the sleeper", Duration::from_secs(30), || {
+    wait_for("the floor to pass the sleeper", || {
         node(&nodes, leader).is_some_and(|n| n["floor_index"].as_u64() > Some(missed / 2))
     });
     let began = std::time::Instant::now();
     let of = last(&nodes, leader);
     nodes.start(asleep);
-    wait_for("the sleeper to be back", Duration::from_secs(60), || {
-        last(&nodes, asleep).is_some() && last(&nodes, asleep) >= of
-    });
+    wait_for("the sleeper to be back", || last(&nodes, asleep).is_some() && last(&nodes, asleep) >= of);
     let took = began.elapsed();
     let stderr = nodes.stderr(asleep);
     let line = stderr.lines().find(|line| line.contains("the bodies of a snapshot are here")).unwrap();

@@ -37,7 +37,7 @@ fn p1_five_nodes_go_on_without_two() {
     }
     nodes.kill(left[0]);
     let last = left[1];
-    wait_for("a refusal without three", Duration::from_secs(30), || {
+    wait_for("a refusal without three", || {
         let outcome = send(&nodes, last);
         assert_ne!(outcome, Outcome::Ok);
         outcome == Outcome::Fail(451)
@@ -45,6 +45,6 @@ fn p1_five_nodes_go_on_without_two() {
     [leader, follower, left[0]].iter().for_each(|id| nodes.start(*id));
     nodes.wait_accepting();
     assert_eq!(send(&nodes, last), Outcome::Ok);
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }

@@ -1,7 +1,5 @@
 //! P1 of a cluster whose nodes all get other addresses while it is stopped.
 
-use std::time::Duration;
-
 use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, free_base_port};
@@ -31,7 +29,7 @@ fn p1_nodes_find_each_other_at_the_addresses_in_their_files() {
         nodes.start(id);
     }
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(60));
+    nodes.wait_drained();
     judge(&[sent], &customer.taken()).assert_good();
 
     let doctor = nodes.ask(&["doctor"]);

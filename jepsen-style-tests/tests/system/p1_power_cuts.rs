@@ -13,7 +13,7 @@ use jepsen_style_tests::machines::disk::SmallDisk;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::wait_within;
 
 /// How often, unless the environment says otherwise.
 const CUTS: u64 = 6;
@@ -86,7 +86,7 @@ fn p1_p3_power_cuts_under_load_lose_nothing() {
     stop.store(true, Ordering::SeqCst);
     senders.into_iter().for_each(|sender| sender.join().unwrap());
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(90));
+    nodes.wait_drained();
     let history = history.lock().unwrap().clone();
     let verdict = judge(&history, &customer.taken());
     let accepted = history.iter().filter(|sent| sent.outcome == Outcome::Ok).count();
@@ -94,7 +94,7 @@ fn p1_p3_power_cuts_under_load_lose_nothing() {
     assert!(accepted > 20 * cuts as usize, "{accepted} messages are no load");
     verdict.assert_good();
     // Nor does anything stay behind on the media, whatever the file systems say of it.
-    wait_for("the bodies to be erased from the media", Duration::from_secs(20), || {
+    wait_within("the bodies to be erased from the media", Duration::from_secs(20), || {
         disks.iter().all(|disk| !disk.medium_contains(b"canary-n"))
     });
     drop(nodes);

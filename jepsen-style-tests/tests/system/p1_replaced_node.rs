@@ -54,9 +54,7 @@ fn prepare(nodes: &Nodes, id: u64) {
 /// Starts the new node, and waits until it can be added.
 fn start_fourth(nodes: &mut Nodes) {
     nodes.start(4);
-    wait_for("the new node to wait", Duration::from_secs(20), || {
-        nodes.stderr(4).contains("waiting for `holdfast cluster add 4`")
-    });
+    wait_for("the new node to wait", || nodes.stderr(4).contains("waiting for `holdfast cluster add 4`"));
 }
 
 /// `cluster add`, with the ports of [`ports`].
@@ -133,11 +131,11 @@ fn p1_a_dead_node_is_replaced_under_a_new_id_while_mail_flows() {
     assert!(added.status.success(), "{}", String::from_utf8_lossy(&added.stderr));
     assert!(String::from_utf8_lossy(&added.stdout).contains("node 4 is a member"));
     refused(&add(&nodes, 4, &[]), "node 4 is a member already");
-    wait_for("all three to count", Duration::from_secs(20), || {
+    wait_for("all three to count", || {
         members(&nodes).iter().all(|(_, role)| role == "leader" || role == "follower")
     });
     assert_eq!(members(&nodes).iter().map(|(id, _)| *id).collect::<Vec<_>>(), [staying, other, 4]);
-    wait_for("the new node to have what waits", Duration::from_secs(20), || {
+    wait_for("the new node to have what waits", || {
         (0..40).all(|n| files_contain(&nodes.data(4), format!("canary-before{n:02}-line").as_bytes()))
     });
     stop.store(true, Ordering::SeqCst);
@@ -163,7 +161,7 @@ fn p1_a_dead_node_is_replaced_under_a_new_id_while_mail_flows() {
     let mut client = Client::connect(staying, &nodes.smtp(staying)).unwrap();
     history.push(client.transact("after", &["r"], &message("after", 600)));
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(Duration::from_secs(60));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }
 
@@ -203,7 +201,7 @@ fn p9_a_damaged_node_asks_who_is_a_member_now() {
     let [_, peer, _] = ports(&nodes, leader);
     std::fs::write(nodes.config(damaged), text.replace(&format!(":{peer}\""), ":1\"")).unwrap();
     nodes.start(damaged);
-    wait_for("the damaged node to be whole", Duration::from_secs(30), || {
+    wait_for("the damaged node to be whole", || {
         let status = nodes.status().unwrap_or_default();
         let found =
             status["nodes"].as_array().and_then(|all| all.iter().find(|n| n["id"] == damaged).cloned());
@@ -216,7 +214,7 @@ fn p9_a_damaged_node_asks_who_is_a_member_now() {
     history.push(client.transact("after", &["r"], &message("after", 600)));
     assert!(history.iter().all(|sent| sent.outcome == Outcome::Ok), "{history:?}");
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(Duration::from_secs(60));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }
 
@@ -249,9 +247,9 @@ fn p1_a_node_that_was_away_follows_a_leader_that_it_never_knew() {
         let name = format!("meanwhile{n:03}");
         history.push(client.transact(&name, &["r"], &message(&name, 600)));
     }
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     nodes.start(away);
-    wait_for("the node that was away to follow", Duration::from_secs(30), || {
+    wait_for("the node that was away to follow", || {
         let status = nodes.status().unwrap_or_default();
         let found = status["nodes"]
             .as_array()
@@ -268,7 +266,7 @@ fn p1_a_node_that_was_away_follows_a_leader_that_it_never_knew() {
     nodes.wait_accepting();
     let mut client = Client::connect(away, &nodes.smtp(away)).unwrap();
     history.push(client.transact("after", &["r"], &message("after", 600)));
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     let refused: Vec<_> =
         history.iter().filter(|sent| sent.outcome != Outcome::Ok).map(|s| (&s.name, &s.outcome)).collect();
     assert!(refused.is_empty(), "{refused:?}");

@@ -1,8 +1,6 @@
 //! P1, P9: mail that waits leaves memory, and neither a kill of all nodes at once nor a lost, garbled or strange index on each of
 //! them loses a message or hands one off twice.
 
-use std::time::Duration;
-
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
@@ -26,7 +24,7 @@ fn p1_p9_mail_that_waits_survives_all_nodes_and_all_indexes() {
         }
     }
     assert!(history.iter().all(|s| s.outcome == Outcome::Ok));
-    wait_for("the mail to leave memory on all nodes", Duration::from_secs(30), || {
+    wait_for("the mail to leave memory on all nodes", || {
         let Some(status) = nodes.status() else { return false };
         let ready = |n: &serde_json::Value| n["index"] == "ready";
         status["queue"]["messages"] == 120
@@ -49,7 +47,7 @@ fn p1_p9_mail_that_waits_survives_all_nodes_and_all_indexes() {
         "the queue is listed from its rows"
     );
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     let verdict = judge(&history, &customer.taken());
     verdict.assert_good();
     assert_eq!(
@@ -57,7 +55,7 @@ fn p1_p9_mail_that_waits_survives_all_nodes_and_all_indexes() {
         history.iter().map(|s| s.recipients.len()).sum::<usize>(),
         "none is handed off twice"
     );
-    wait_for("the indexes to be folded again", Duration::from_secs(20), || {
+    wait_for("the indexes to be folded again", || {
         let nodes = nodes.status().and_then(|s| s["nodes"].as_array().cloned()).unwrap_or_default();
         nodes.len() == 3 && nodes.iter().all(|n| n["index"] == "ready")
     });

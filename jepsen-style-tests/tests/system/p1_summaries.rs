@@ -2,7 +2,6 @@
 
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
@@ -11,8 +10,6 @@ use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{files_contain, wait_for};
 use memchr::memmem;
-
-const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn files(nodes: &Nodes, id: u64, prefix: &str) -> Vec<PathBuf> {
     let all = std::fs::read_dir(nodes.data(id)).unwrap().flatten();
@@ -39,7 +36,7 @@ fn p1_p9_mail_survives_a_start_from_summaries_with_hidden_damage() {
     let mut send = |name: String| client.transact(&name, &["r"], &message(&name, 200_000));
     let history = Vec::from_iter((0..280).map(|n| send(format!("waits{n:03}"))));
     assert!(history.iter().all(|sent| sent.outcome == Outcome::Ok));
-    wait_for("summaries", TIMEOUT, || (1..=3).all(|id| files(&nodes, id, "summary-").len() >= 2));
+    wait_for("summaries", || (1..=3).all(|id| files(&nodes, id, "summary-").len() >= 2));
 
     (1..=3).for_each(|id| nodes.kill(id));
     (1..=3).for_each(|id| damage(&nodes, id, &format!("waits00{id}")));
@@ -51,7 +48,7 @@ fn p1_p9_mail_survives_a_start_from_summaries_with_hidden_damage() {
     assert_eq!(nodes.queued(), Some(280));
 
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
-    wait_for("erasure", TIMEOUT, || (1..=3).all(|id| !files_contain(&nodes.data(id), b"canary-waits")));
+    wait_for("erasure", || (1..=3).all(|id| !files_contain(&nodes.data(id), b"canary-waits")));
 }

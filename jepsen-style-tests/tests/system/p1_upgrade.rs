@@ -45,8 +45,6 @@ use jepsen_style_tests::run::sender::message;
 use jepsen_style_tests::tools::{files_contain, wait_for};
 use serde_json::Value;
 
-const TIMEOUT: Duration = Duration::from_secs(40);
-
 /// An unused port in the test's own network, for tests that look nothing up.
 const NO_NAME_SERVER: &str = "127.0.0.1:2653";
 
@@ -68,7 +66,7 @@ fn open_with_panel(feature: &str) -> (Panel, tempfile::TempDir) {
 fn deliver_waiting_mail(nodes: &Nodes) {
     let customer = Customer::start();
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     let history: Vec<Sent> = (0..=MESSAGES)
         .map(|n| {
             let (name, octets) = octets(n);
@@ -90,7 +88,7 @@ fn p1_directories_of_earlier_formats_open_and_lose_nothing() {
     }
     let feature = "feature-2";
     let (mut nodes, _) = open(feature, NO_NAME_SERVER);
-    wait_for("the queue", Duration::from_secs(20), || nodes.queued() == Some(MESSAGES as u64 + 1));
+    wait_for("the queue", || nodes.queued() == Some(MESSAGES as u64 + 1));
     let routes = String::from_utf8_lossy(&nodes.ask(&["route", "list"]).stdout).into_owned();
     assert!(
         routes.contains("other.example  to mail.other.example:2525  tls opportunistic"),
@@ -248,13 +246,13 @@ fn p1_watermarks_and_open_hand_offs_of_feature_level_28_survive_an_upgrade() {
     }
     let (mut nodes, _files) = unpack("feature-28/watermarks", NO_NAME_SERVER);
     start_with_link(&mut nodes);
-    wait_for("the queue", TIMEOUT, || nodes.queued() == Some(1));
+    wait_for("the queue", || nodes.queued() == Some(1));
     let run = |command: &str| succeeded(nodes.insist(&Vec::from_iter(command.split(' '))));
     let customer = Customer::start_at("127.0.0.1:2601");
     run("fleet take-over ny --force --yes");
     run("fleet take-over lv --force --yes");
     run("route set silent.example --to 127.0.0.1:2601");
-    wait_for("both messages", TIMEOUT, || customer.count() == 2);
+    wait_for("both messages", || customer.count() == 2);
     let names = BTreeSet::from_iter(customer.taken().into_iter().filter_map(|taken| taken.name));
     assert_eq!(names, ["copy", "open"].map(String::from).into());
 }
@@ -279,17 +277,17 @@ fn open_fleet(archive: &str) -> Nodes {
     let copies = succeeded(holdfast(&["store", "copies", &nodes.data(1).display().to_string()]));
     assert!(copies.contains("Found whole copies of 5 messages."), "{copies}");
     start_with_link(&mut nodes);
-    wait_for("the queue", TIMEOUT, || nodes.queued() == Some(3));
+    wait_for("the queue", || nodes.queued() == Some(3));
     let run = |command: &str| succeeded(nodes.insist(&Vec::from_iter(command.split(' '))));
     assert_eq!(run("route list"), std::fs::read_to_string(file("routes.txt")).unwrap());
     assert!(run("trace r1@test.example").contains("adopted       from lv"));
     run("fleet take-over lv --force --yes");
     let customer = Customer::start_at("127.0.0.1:2601");
-    wait_for("all mail but the held message", TIMEOUT, || nodes.queued() == Some(1));
+    wait_for("all mail but the held message", || nodes.queued() == Some(1));
     assert!(run("queue list").contains("on hold until"));
     run("route set other.example --to 127.0.0.1:2601");
     assert_eq!(run("queue release --all"), "1 released\n");
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     let taken = customer.taken();
     // The test's server refuses every address that begins with `bounce`.
     assert!(customer.commands().iter().any(|line| line.contains("TO:<bounced@client.test.example>")));
@@ -370,9 +368,9 @@ fn assert_pauses_and_holds(panel: &Panel, files: &tempfile::TempDir) {
     let held = run("queue list --client 127.0.0.1 --to-domain paused.example");
     assert!(held.contains("paused by operator: migration") && held.contains("on hold until"), "{held}");
     run("route resume paused.example");
-    wait_for("the paused recipient", TIMEOUT, || customer.count() == 1);
+    wait_for("the paused recipient", || customer.count() == 1);
     assert_eq!(run("queue release --to-domain on-hold.example"), "1 released\n");
-    wait_for("the recipient on hold", TIMEOUT, || customer.count() == 2);
+    wait_for("the recipient on hold", || customer.count() == 2);
     run("route pause paused.example --because migration");
     panel.server.set_down(false);
     assert_mail_and_tables(nodes, files);
@@ -381,7 +379,7 @@ fn assert_pauses_and_holds(panel: &Panel, files: &tempfile::TempDir) {
 fn assert_mail_and_tables(nodes: &Nodes, files: &tempfile::TempDir) {
     // The numbered messages, a held one, and one with extensions.
     let waiting = MESSAGES as u64 + 3;
-    wait_for("the queue", TIMEOUT, || nodes.queued() == Some(waiting));
+    wait_for("the queue", || nodes.queued() == Some(waiting));
     let routes = String::from_utf8(nodes.insist(&["route", "list"]).stdout).unwrap();
     assert_eq!(routes, kept::routes(files.path()));
 
@@ -396,7 +394,7 @@ fn assert_mail_and_tables(nodes: &Nodes, files: &tempfile::TempDir) {
     let customer = Customer::start();
     customer.set_offers(&["DSN", "SMTPUTF8"]);
     nodes.route("dsn.example", customer.address());
-    wait_for("the message with extensions", TIMEOUT, || nodes.queued() == Some(waiting - 1));
+    wait_for("the message with extensions", || nodes.queued() == Some(waiting - 1));
     let commands = customer.commands().join("\n");
     for option in kept::MAIL_OPTIONS.split(' ').chain(kept::RCPT_OPTIONS.split(' ')) {
         assert!(commands.contains(option), "{option}: {commands}");
@@ -405,12 +403,12 @@ fn assert_mail_and_tables(nodes: &Nodes, files: &tempfile::TempDir) {
 
     let customer = Customer::start();
     nodes.route("held.example", customer.address());
-    wait_for("the held message", TIMEOUT, || nodes.queued() == Some(waiting - 2));
+    wait_for("the held message", || nodes.queued() == Some(waiting - 2));
     assert_eq!(customer.taken()[0].digest, Some(digest(&message("held", 1500))));
 
     // Neither the message delivered before the upgrade nor the unfinished one may arrive.
     deliver_waiting_mail(nodes);
-    wait_for("erasure", TIMEOUT, || !files_contain(&nodes.data(1), b"canary-kept"));
+    wait_for("erasure", || !files_contain(&nodes.data(1), b"canary-kept"));
     assert!(files_contain(&nodes.data(1), b"canary-unfinished"), "pieces stay until they expire");
 }
 

@@ -14,7 +14,6 @@ use serde_json::Value;
 
 use crate::common::tools::said;
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const APPLICATION: &str = "app@clinic.example";
 
 /// Starts nodes with these lines in `[queue]`. Only 127.0.0.1 may relay.
@@ -58,7 +57,7 @@ fn run(nodes: &Nodes, command: &str) -> String {
 
 /// Waits until exactly `count` messages are rejected, and returns their list.
 fn wait_rejected(nodes: &Nodes, count: usize) -> String {
-    wait_for(&format!("{count} rejected messages"), PATIENCE, || {
+    wait_for(&format!("{count} rejected messages"), || {
         let listed = run(nodes, "queue list --state rejected --json");
         listed.lines().filter(|line| serde_json::from_str::<Value>(line).is_ok()).count() == count
     });
@@ -95,7 +94,7 @@ fn p1_all_mail_waits_for_a_smarthost_that_refuses_the_account() {
     nodes.route("*", &provider.address());
     let mut client = application(&nodes);
     (0..30).for_each(|n| drop(send(&mut client, APPLICATION, &format!("r@d{}.example", n % 3), "text")));
-    wait_for("the host's words", PATIENCE, || {
+    wait_for("the host's words", || {
         let shape = run(&nodes, "queue shape");
         shape.contains("refuses our account") && shape.contains("sent too much today")
     });
@@ -103,8 +102,8 @@ fn p1_all_mail_waits_for_a_smarthost_that_refuses_the_account() {
     assert!(tries < 30 && nodes.queued() == Some(30), "{tries} tries");
     drop(provider);
     let _provider = postfix(port, &world, "");
-    nodes.wait_drained(PATIENCE);
-    wait_for("all mail, and no bounce", PATIENCE, || world.count() == 30 && texts(&world, "r").len() == 30);
+    nodes.wait_drained();
+    wait_for("all mail, and no bounce", || world.count() == 30 && texts(&world, "r").len() == 30);
 }
 
 #[test]
@@ -128,15 +127,13 @@ fn p1_a_server_that_has_lost_its_users_bounces_nothing() {
     assert!(wait_rejected(&nodes, 4).contains("User unknown"));
     assert!(run(&nodes, "queue shape").contains("4 rejected recipients"));
     run(&nodes, "queue retry --state rejected");
-    wait_for("another try", PATIENCE, || {
-        nodes.maillog(nodes.wait_leader()).matches("status=deferred").count() >= 8
-    });
+    wait_for("another try", || nodes.maillog(nodes.wait_leader()).matches("status=deferred").count() >= 8);
     wait_rejected(&nodes, 4);
     assert_eq!(senders.count(), 0, "a host that knows only its postmaster is not believed");
 
     drop(server);
     let _server = postfix(port, &mailboxes, &users(", ann@clinic.example=x"));
-    wait_for("the mail, and the bounce of the typo", PATIENCE, || {
+    wait_for("the mail, and the bounce of the typo", || {
         run(&nodes, "queue retry --state rejected");
         nodes.queued() == Some(0) && texts(&mailboxes, "ann").len() == 3
     });
@@ -148,7 +145,7 @@ fn p1_a_server_that_has_lost_its_users_bounces_nothing() {
     send(&mut stranger(&nodes), "lee@lab.example", "bob@clinic.example", "text");
     assert!(wait_rejected(&nodes, 1).contains("bob@"), "a listed address does not bounce at once");
     senders.set_refusal("RCPT TO:<lee@", Some("550 5.7.26 unsigned"));
-    wait_for("its failed bounce", PATIENCE, || {
+    wait_for("its failed bounce", || {
         let listed = run(&nodes, "queue list --state rejected");
         if listed.contains("bob@") && !listed.contains("its bounce failed") {
             run(&nodes, "queue retry --state rejected");
@@ -169,16 +166,16 @@ fn p8_a_flood_asks_once_for_each_unknown_user() {
     nodes.route("lab.example", senders.address());
     let mut client = stranger(&nodes);
     send(&mut client, "kim@lab.example", "ann@clinic.example", "text");
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     nodes.insist(&["route", "pause", "clinic.example", "--because", "a backlog"]);
     (0..500)
         .for_each(|n| drop(send(&mut client, "kim@lab.example", &format!("u{n}@clinic.example"), "spam")));
     nodes.insist(&["route", "resume", "clinic.example"]);
-    wait_for("the first 300 bounces", PATIENCE, || senders.count() >= 300);
+    wait_for("the first 300 bounces", || senders.count() >= 300);
     let log = server.maillog();
     let asked_twice = (0..300).filter(|n| log.matches(&format!("to=<u{n}@")).count() > 1).count();
     assert!(asked_twice < 100, "{asked_twice} probes");
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     assert!(bounces(&senders, "kim") >= 500);
 }
 
@@ -192,7 +189,7 @@ fn p1_a_server_that_loses_its_users_during_a_flood_bounces_no_good_mail() {
     nodes.route("lab.example", senders.address());
     let mut client = stranger(&nodes);
     send(&mut client, "kim@lab.example", "ann@clinic.example", "text");
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     nodes.insist(&["route", "pause", "clinic.example", "--because", "a backlog"]);
     for n in 0..300 {
         send(&mut client, "spam@lab.example", &format!("u{n}@clinic.example"), "spam");
@@ -200,19 +197,19 @@ fn p1_a_server_that_loses_its_users_during_a_flood_bounces_no_good_mail() {
     }
     server.set_refusal("RCPT TO:<u", UNKNOWN);
     nodes.insist(&["route", "resume", "clinic.example"]);
-    wait_for("good mail", PATIENCE, || server.count() >= 20);
+    wait_for("good mail", || server.count() >= 20);
     server.set_refusal("RCPT TO:<ann", UNKNOWN);
     // On a busy machine the flood may have ended already.
-    wait_for("its refusal", PATIENCE, || {
+    wait_for("its refusal", || {
         let lists = ["deferred", "rejected"].map(|state| run(&nodes, &format!("queue list --state {state}")));
         server.count() > 300 || lists.concat().contains("User unknown")
     });
     nodes.insist(&["route", "pause", "clinic.example", "--because", "the repair"]);
-    wait_for("the end of all sessions", PATIENCE, || server.is_idle());
+    wait_for("the end of all sessions", || server.is_idle());
     server.set_refusal("RCPT TO:<ann", None);
     nodes.insist(&["route", "resume", "clinic.example"]);
     let retry = || ["--all", "--state rejected"].map(|which| run(&nodes, &format!("queue retry {which}")));
-    wait_for("the end of the queue", PATIENCE, || {
+    wait_for("the end of the queue", || {
         retry();
         nodes.queued() == Some(0)
     });
@@ -238,7 +235,7 @@ fn p1_mail_outlasts_a_bounce_that_fails_or_has_nobody_to_go_to() {
 
     server.set_refusal("RCPT", None);
     run(&nodes, "queue retry --state rejected");
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     assert_eq!((server.count(), senders.count()), (2, 0));
 
     senders.set_refusal("RCPT TO:<app@", Some("450 4.2.0 later"));
@@ -246,9 +243,7 @@ fn p1_mail_outlasts_a_bounce_that_fails_or_has_nobody_to_go_to() {
     let disks = [1, 2, 3].map(|node| nodes.data(node));
     let has_body = || disks.iter().any(|disk| files_contain(disk, b"MARK-OF-ANOTHER"));
     let has_first = || disks.iter().any(|disk| files_contain(disk, b"MARK-OF-THE-BODY"));
-    wait_for("the bounce's deferral", PATIENCE, || {
-        run(&nodes, "queue list").contains("4.2.0 later") && !has_first()
-    });
+    wait_for("the bounce's deferral", || run(&nodes, "queue list").contains("4.2.0 later") && !has_first());
     assert!(has_body(), "the message waits for its bounce");
     let follower = nodes.wait_leader() % 3 + 1;
     nodes.kill(follower);
@@ -257,7 +252,7 @@ fn p1_mail_outlasts_a_bounce_that_fails_or_has_nobody_to_go_to() {
     assert!(files_contain(&folder.join("bouncing"), b"MARK-OF-ANOTHER"), "an export has it too");
     nodes.start(follower);
     senders.set_refusal("RCPT TO:<app@", None);
-    wait_for("its erasure", PATIENCE, || bounces(&senders, "app") == 1 && !has_body());
+    wait_for("its erasure", || bounces(&senders, "app") == 1 && !has_body());
     let trace = run(&nodes, &format!("trace {id}"));
     assert!(trace.contains("was handed off: 250"), "{trace}");
 }
@@ -287,7 +282,7 @@ fn the_postmaster_is_told_at_an_internal_mx() {
     let server = Customer::start();
     nodes.route("clinic.example", server.address());
     send(&mut stranger(&nodes), "", "no@clinic.example", "text");
-    wait_for("the notice", PATIENCE, || texts(&office, "ops").concat().contains("clinic.example"));
+    wait_for("the notice", || texts(&office, "ops").concat().contains("clinic.example"));
 }
 
 #[test]
@@ -298,11 +293,11 @@ fn p1_kept_mail_ends_only_after_the_postmaster_was_told() {
     nodes.set_route("clinic.example", &["--to", server.address(), "--lifetime", "4s"]);
     nodes.route("office.example", office.address());
     send(&mut stranger(&nodes), "kim@lab.example", "ann@clinic.example", "text");
-    wait_for("a first delivery", PATIENCE, || server.count() == 1);
+    wait_for("a first delivery", || server.count() == 1);
     office.set_down(true);
     send(&mut stranger(&nodes), "", "no@clinic.example", "text");
     wait_rejected(&nodes, 1);
-    wait_for("a failing check", PATIENCE, || {
+    wait_for("a failing check", || {
         let check = nodes.ask(&["status", "--check"]);
         !check.status.success() && said(&check).contains("rejected mail under the route clinic.example")
     });
@@ -311,12 +306,12 @@ fn p1_kept_mail_ends_only_after_the_postmaster_was_told() {
     wait_rejected(&nodes, 1);
 
     office.set_down(false);
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     let notices = texts(&office, "ops").concat();
     for words in ["rejected mail for clinic.example", "holdfast queue retry --state rejected"] {
         assert!(notices.contains(words), "{words} in {notices}");
     }
-    wait_for("a passing check", PATIENCE, || nodes.ask(&["status", "--check"]).status.success());
+    wait_for("a passing check", || nodes.ask(&["status", "--check"]).status.success());
 }
 
 #[test]
@@ -327,12 +322,12 @@ fn an_author_hears_at_once_of_a_rejection_and_the_postmaster_of_the_outage() {
     nodes.route("clinic.example", server.address());
     nodes.route("office.example", office.address());
     send(&mut application(&nodes), "app@office.example", "no@clinic.example", "text");
-    wait_for("both notices", PATIENCE, || {
+    wait_for("both notices", || {
         texts(&office, "app").concat().contains("Action: delayed")
             && texts(&office, "ops").concat().contains("Subject: Mail for clinic.example is being rejected")
     });
     send(&mut stranger(&nodes), "kim@lab.example", "ann@clinic.example", "text");
-    wait_for("the all-clear", PATIENCE, || texts(&office, "ops").concat().contains("is flowing again"));
+    wait_for("the all-clear", || texts(&office, "ops").concat().contains("is flowing again"));
 }
 
 #[test]
@@ -363,7 +358,7 @@ fn neither_a_wrong_host_nor_an_old_file_gets_the_waiting_mail() {
 
     nodes.route("clinic.example", right.address());
     nodes.insist(&["route", "resume", "clinic.example"]);
-    wait_for("the mail", PATIENCE, || {
+    wait_for("the mail", || {
         run(&nodes, "queue retry --all");
         right.count() == 1
     });
@@ -381,14 +376,14 @@ fn p8_a_flood_has_bounded_room_and_takes_nobodys_bounce() {
     for n in 0..150 {
         send(&mut flood, &format!("forged@d{n}.spam.example"), "no@clinic.example", "spam");
     }
-    wait_for("the end of the flood", PATIENCE, || {
+    wait_for("the end of the flood", || {
         let tried = nodes.maillog(nodes.wait_leader()).matches("to=<no@clinic.example>").count();
         tried >= 150 && nodes.queued() <= Some(80)
     });
     send(&mut stranger(&nodes), "kim@lab.example", "no@clinic.example", "text");
     send(&mut application(&nodes), "app@spam.example", "bounce@far.example", "text");
     send(&mut stranger(&nodes), "kim@lab.example", "ann@clinic.example", "text");
-    wait_for("the mail and both bounces", PATIENCE, || {
+    wait_for("the mail and both bounces", || {
         run(&nodes, "queue retry --state rejected --to-domain far.example");
         server.count() == 1 && bounces(&world, "kim") == 1 && bounces(&world, "app") == 1
     });
@@ -408,7 +403,7 @@ fn the_check_fails_while_rejected_mail_leaves_clients_no_room() {
 
     send(&mut client, "", "ann@clinic.example", "text");
     wait_rejected(&nodes, 10);
-    wait_for("a 452", PATIENCE, || {
+    wait_for("a 452", || {
         let mut client = application(&nodes);
         client.say("MAIL FROM:<>\r\n").unwrap();
         client.say("RCPT TO:<ann@clinic.example>\r\n").unwrap() == 452
@@ -418,7 +413,7 @@ fn the_check_fails_while_rejected_mail_leaves_clients_no_room() {
 
     server.set_refusal("RCPT", None);
     run(&nodes, "queue retry --state rejected");
-    wait_for("a passing check", PATIENCE, || nodes.ask(&["status", "--check"]).status.success());
+    wait_for("a passing check", || nodes.ask(&["status", "--check"]).status.success());
     assert_eq!(server.count(), 10);
 }
 
@@ -434,11 +429,11 @@ fn p1_a_directory_with_awaited_and_failed_bounces_opens() {
     assert_eq!(wait_rejected(&nodes, 2).matches("its bounce failed: 550 5.7.26 unsigned").count(), 2);
     assert!(run(&nodes, "export").contains("keep_rejected = false"));
     run(&nodes, "queue retry --state rejected");
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     assert_eq!(
         (server.count(), bounces(&senders, "waits-checkpoint"), bounces(&senders, "waits-log")),
         (2, 1, 1)
     );
     let has_mail = |id| files_contain(&nodes.data(id), b"X-Test-Name: waits-");
-    wait_for("the erasure of the bounced mail", PATIENCE, || !(1..=3).any(has_mail));
+    wait_for("the erasure of the bounced mail", || !(1..=3).any(has_mail));
 }

@@ -9,7 +9,7 @@ use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, wait_for};
+use jepsen_style_tests::tools::{files_contain, wait_for, wait_within};
 use serde_json::Value;
 
 fn send(nodes: &Nodes, names: std::ops::Range<usize>, history: &mut Vec<Sent>) {
@@ -18,7 +18,7 @@ fn send(nodes: &Nodes, names: std::ops::Range<usize>, history: &mut Vec<Sent>) {
         let name = format!("canary{n:02}");
         let mut client = None;
         // One that was started a moment ago opens its doors last.
-        wait_for("a node to open its doors", Duration::from_secs(20), || {
+        wait_for("a node to open its doors", || {
             client = Client::connect(node, &nodes.smtp(node)).ok();
             client.is_some()
         });
@@ -53,7 +53,7 @@ fn p3_with_an_at_rest_key_no_file_has_mail_in_the_clear() {
     let mut nodes = Nodes::start_all(customer.address());
     let mut history = Vec::new();
     send(&nodes, 0..20, &mut history);
-    wait_for("all of it to stand somewhere", Duration::from_secs(10), || {
+    wait_for("all of it to stand somewhere", || {
         (1..=3).map(|id| readable(&nodes, id, &history)).sum::<usize>() >= 40
     });
     for id in 1..=3 {
@@ -68,19 +68,20 @@ fn p3_with_an_at_rest_key_no_file_has_mail_in_the_clear() {
         nodes.wait_accepting();
     }
     send(&nodes, 20..40, &mut history);
-    wait_for("all to be sealed anew", Duration::from_secs(40), || {
+    wait_for("all to be sealed anew", || {
         (1..=3).all(|id| at_rest(&nodes, id).is_some_and(|said| said["other_key_bytes"] == 0))
     });
     let keys: Vec<Value> =
         (1..=3).filter_map(|id| at_rest(&nodes, id)).map(|said| said["key"].clone()).collect();
     assert!(keys.iter().all(Value::is_string) && keys[0] != keys[1] && keys[1] != keys[2], "{keys:?}");
-    wait_for("what was there in the clear to be overwritten", Duration::from_secs(10), || {
+    wait_within("what was there in the clear to be overwritten", Duration::from_secs(10), || {
         (1..=3).all(|id| readable(&nodes, id, &history) == 0)
     });
     let leader = nodes.wait_leader();
     nodes.kill(leader);
     // Without its key it is refused, by the tools too, and comes to no harm.
     let data = nodes.data(leader).display().to_string();
+    std::fs::remove_file(nodes.data(leader).join("key-path")).unwrap();
     let check = holdfast(&["store", "check", &data]);
     let key = keys[leader as usize - 1].as_str().unwrap();
     let said = String::from_utf8_lossy(&check.stderr).into_owned();
@@ -91,6 +92,6 @@ fn p3_with_an_at_rest_key_no_file_has_mail_in_the_clear() {
     nodes.start(leader);
     nodes.wait_accepting();
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }

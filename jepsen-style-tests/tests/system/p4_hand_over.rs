@@ -2,16 +2,13 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::peers::odd_host::{PIPELINING, good, host};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{signal, wait_for};
-
-const PATIENCE: Duration = Duration::from_secs(30);
+use jepsen_style_tests::tools::{PATIENCE, signal, wait_for};
 
 #[test]
 fn p4_a_slow_server_neither_stalls_a_handover_nor_gets_mail_twice() {
@@ -39,23 +36,23 @@ fn p4_a_slow_server_neither_stalls_a_handover_nor_gets_mail_twice() {
             assert_eq!(client.transact("one", &[to], &message("one", 500)).outcome, Outcome::Ok);
         };
         (0..3).for_each(|_| send("r@slow.example"));
-        wait_for("three final dots", PATIENCE, || dots.load(Ordering::SeqCst) == 3 * (turn + 1));
+        wait_for("three final dots", || dots.load(Ordering::SeqCst) == 3 * (turn + 1));
         if is_stopped {
             assert!(signal("TERM", nodes.pid(old).unwrap()));
         } else {
             let transfer = nodes.ask(&["cluster", "transfer"]);
             assert!(transfer.status.success(), "{transfer:?}");
         }
-        wait_for("another leader", PATIENCE, || nodes.leader().is_some_and(|id| id != old));
+        wait_for("another leader", || nodes.leader().is_some_and(|id| id != old));
         send("r");
-        wait_for("the new leader to deliver", PATIENCE, || customer.count() == turn + 1);
+        wait_for("the new leader to deliver", || customer.count() == turn + 1);
         let waiting = nodes.insist(&["queue", "list"]);
         assert!(String::from_utf8_lossy(&waiting.stdout).contains("has not replied yet"), "{waiting:?}");
         drop(closed);
         if is_stopped {
             assert_eq!(nodes.wait_exit(old, PATIENCE), Some(0));
         }
-        nodes.wait_drained(PATIENCE);
+        nodes.wait_drained();
         assert_eq!(dots.load(Ordering::SeqCst), 3 * (turn + 1));
     }
 }

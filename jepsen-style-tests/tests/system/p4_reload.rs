@@ -8,14 +8,14 @@ use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, program, signal, wait_for};
+use jepsen_style_tests::tools::{free_port, program, signal, wait_for, wait_within};
 
 /// Sends SIGHUP and waits for what the node says to it.
 fn hang_up(nodes: &Nodes, id: u64, said: &str) {
     let before = nodes.stderr(id).matches(said).count();
     let pid = nodes.pid(id).unwrap();
     assert!(signal("HUP", pid));
-    wait_for(said, Duration::from_secs(10), || nodes.stderr(id).matches(said).count() > before);
+    wait_for(said, || nodes.stderr(id).matches(said).count() > before);
 }
 
 const READ: &str = "settings and certificates were read again";
@@ -54,7 +54,7 @@ fn p4_a_hangup_signal_reads_settings_again_and_ends_nothing() {
         assert_eq!(client.say("MAIL FROM:<a@b.example>\r\n").unwrap(), 250);
         client.insist("RCPT TO:<u@elsewhere.example>\r\n").unwrap() == 550
     };
-    wait_for("a refusal for good", Duration::from_secs(20), || refused(&nodes));
+    wait_for("a refusal for good", || refused(&nodes));
 
     // The authority of another `init` is no authority here: nothing changes.
     let strange = nodes.dir().join("strange");
@@ -97,7 +97,7 @@ fn p4_a_hangup_signal_reads_settings_again_and_ends_nothing() {
     assert!(nodes.maillog(id).contains("connect from"), "the log goes on in a file of its own");
 
     // When each ends is told.
-    wait_for("word of both certificates for mail", Duration::from_secs(10), || {
+    wait_for("word of both certificates for mail", || {
         let status = nodes.status().unwrap_or_default();
         let own = status["nodes"].as_array().and_then(|all| all.iter().find(|node| node["id"] == id));
         let told = own.and_then(|own| own["certificates"].as_array());
@@ -119,7 +119,7 @@ fn p4_a_hangup_signal_reads_settings_again_and_ends_nothing() {
     ] {
         let own = strange.join(format!("pki/node-{id}.{kind}"));
         std::fs::copy(strange.join(format!("pki/node-{leader}.{kind}")), own).unwrap();
-        wait_for(said, Duration::from_secs(20), || nodes.stderr(id).contains(said));
+        wait_for(said, || nodes.stderr(id).contains(said));
         assert_eq!(serial(&nodes, &openssl, id) != now, kind == "key");
     }
 
@@ -134,7 +134,7 @@ fn p4_a_hangup_signal_reads_settings_again_and_ends_nothing() {
     nodes.start(other);
     nodes.wait_healthy();
     assert!((1..=3).all(|n| nodes.is_running(n)));
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert_eq!(customer.count(), 1);
 }
 
@@ -162,7 +162,7 @@ fn a_listener_shows_its_own_certificate() {
     let status = nodes.wait_healthy().to_string();
     assert!(status.contains("[[smtp.listener]] own tls_cert"), "{status}");
     renew(3);
-    wait_for("the renewed one", Duration::from_secs(25), || shown() == serial(&nodes, &openssl, 3));
+    wait_within("the renewed one", Duration::from_secs(25), || shown() == serial(&nodes, &openssl, 3));
 }
 
 /// Operators see from which address each node delivers.
@@ -202,13 +202,9 @@ fn a_rotation_reads_no_settings_and_a_failed_reload_shows() {
         std::fs::rename(&log, log.with_extension(name)).unwrap();
         let before = nodes.stderr(2).matches("the mail log was reopened").count();
         tell();
-        wait_for("a new log", Duration::from_secs(20), || {
-            nodes.stderr(2).matches("the mail log was reopened").count() > before
-        });
+        wait_for("a new log", || nodes.stderr(2).matches("the mail log was reopened").count() > before);
         let sent = Client::connect(2, &nodes.smtp(2)).unwrap().transact(name, &["r"], &message(name, 500));
-        wait_for("its line", Duration::from_secs(20), || {
-            nodes.maillog(2).contains(sent.id.as_ref().unwrap())
-        });
+        wait_for("its line", || nodes.maillog(2).contains(sent.id.as_ref().unwrap()));
     };
     let shows_failure = || {
         let port = nodes.smtp(2).rsplit_once(':').unwrap().1.parse::<u16>().unwrap() + 20;

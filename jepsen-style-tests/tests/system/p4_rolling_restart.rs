@@ -4,7 +4,7 @@
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 
-use crate::common::rolling::{Load, TIMEOUT, restart};
+use crate::common::rolling::{Load, restart};
 
 #[test]
 fn p4_a_rolling_restart_hands_each_copy_off_once() {
@@ -18,7 +18,7 @@ fn p4_a_rolling_restart_hands_each_copy_off_once() {
         load.wait_accepted(33);
         restart(&mut nodes, id);
     }
-    let verdict = load.finish(|| nodes.wait_drained(TIMEOUT), &customer);
+    let verdict = load.finish(|| nodes.wait_drained(), &customer);
     // Unless a leader stood still for a moment, and another one was elected.
     let is_quiet = nodes.term() <= term.map(|term| term + led);
     assert!(

@@ -22,13 +22,13 @@ fn p4_who_is_settled_stays_settled_when_all_but_the_log_is_gone() {
     let sent = client.transact("both", &["late-settled", "defer-other"], &message("both", 900));
     assert_eq!(sent.outcome, Outcome::Ok);
     // The first try is in vain for both, and a checkpoint has the message so.
-    wait_for("the first try", Duration::from_secs(20), || {
+    wait_for("the first try", || {
         let listed = nodes.ask(&["queue", "list", "--json"]);
         String::from_utf8_lossy(&listed.stdout).matches("\"attempts\":1").count() == 2
     });
     std::thread::sleep(Duration::from_secs(2));
     assert!(nodes.insist(&["queue", "retry", "--all"]).status.success());
-    wait_for("one to be settled and the other to wait", Duration::from_secs(20), || {
+    wait_for("one to be settled and the other to wait", || {
         let listed = nodes.ask(&["queue", "list", "--json"]);
         let text = String::from_utf8_lossy(&listed.stdout).into_owned();
         text.contains("\"state\":\"delivered\"") && text.contains("\"state\":\"deferred\"")
@@ -40,7 +40,7 @@ fn p4_who_is_settled_stays_settled_when_all_but_the_log_is_gone() {
         let name = format!("passes{n:03}");
         assert_eq!(client.transact(&name, &["r"], &message(&name, 100_000)).outcome, Outcome::Ok);
     }
-    wait_for("the floor to have passed on all nodes", Duration::from_secs(40), || {
+    wait_for("the floor to have passed on all nodes", || {
         let status = nodes.status().unwrap_or_default();
         let all = status["nodes"].as_array().cloned().unwrap_or_default();
         all.len() == 3 && all.iter().all(|n| n["floor_index"].as_u64() > Some(100))
@@ -52,7 +52,7 @@ fn p4_who_is_settled_stays_settled_when_all_but_the_log_is_gone() {
     }
     nodes.wait_accepting();
     // Its time has not come for the new leader.
-    wait_for("the other to be tried", Duration::from_secs(20), || {
+    wait_for("the other to be tried", || {
         nodes.ask(&["queue", "retry", "--all"]);
         nodes.queued() == Some(0)
     });

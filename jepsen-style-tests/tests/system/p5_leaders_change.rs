@@ -81,7 +81,7 @@ fn p5_a_change_of_leaders_is_a_delay_for_who_begins_a_message() {
     std::thread::sleep(Duration::from_secs(11));
     for _ in 0..TRANSFERS {
         let leader = nodes.wait_leader();
-        wait_for("another leader", Duration::from_secs(10), || {
+        wait_for("another leader", || {
             nodes.ask(&["cluster", "transfer"]).status.success()
                 && nodes.leader().is_some_and(|l| l != leader)
         });
@@ -101,7 +101,7 @@ fn p5_a_change_of_leaders_is_a_delay_for_who_begins_a_message() {
     assert!(begun.iter().all(|n| *n > 1000), "{begun:?}: this run proves nothing");
     let errors: Vec<_> = seen.iter().flat_map(|s| s.errors.clone()).collect();
     assert!(errors.is_empty(), "of {begun:?} begun: {errors:?}");
-    nodes.wait_drained(Duration::from_secs(60));
+    nodes.wait_drained();
     let sent: Vec<Sent> = seen.into_iter().flat_map(|s| s.sent).collect();
     judge(&sent, &customer.taken()).assert_good();
 }
@@ -119,14 +119,14 @@ fn p5_who_may_not_know_all_routes_refuses_for_now() {
             code => Some(code),
         }
     };
-    wait_for("a refusal for good", Duration::from_secs(20), || recipient(&nodes, "new.example") == Some(550));
+    wait_for("a refusal for good", || recipient(&nodes, "new.example") == Some(550));
     nodes.kill(3);
     nodes.route("new.example", customer.address());
     nodes.kill(1);
     nodes.kill(2);
     nodes.start(3);
     let mut code = None;
-    wait_for("a reply", Duration::from_secs(20), || {
+    wait_for("a reply", || {
         code = recipient(&nodes, "new.example");
         code.is_some()
     });
@@ -134,21 +134,19 @@ fn p5_who_may_not_know_all_routes_refuses_for_now() {
     assert_ne!(recipient(&nodes, "test.example"), Some(550), "it may be in no checkpoint yet");
     // Who leads next does not know at first that the route was committed.
     nodes.start(1);
-    wait_for("the new route", Duration::from_secs(20), || {
+    wait_for("the new route", || {
         let code = recipient(&nodes, "new.example");
         assert_ne!(code, Some(550));
         code == Some(250)
     });
     nodes.start(2);
-    wait_for("a refusal for good", Duration::from_secs(20), || {
-        recipient(&nodes, "other.example") == Some(550)
-    });
+    wait_for("a refusal for good", || recipient(&nodes, "other.example") == Some(550));
     // Who stands still for longer than it knows all routes does not know them when it goes on.
     nodes.pause(3, true);
     nodes.route("newer.example", customer.address());
     std::thread::sleep(Duration::from_millis(2_500));
     nodes.pause(3, false);
-    wait_for("the newer route", Duration::from_secs(20), || {
+    wait_for("the newer route", || {
         let code = recipient(&nodes, "newer.example");
         assert_ne!(code, Some(550));
         code == Some(250)

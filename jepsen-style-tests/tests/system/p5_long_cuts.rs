@@ -55,7 +55,7 @@ mod alone {
         let took = mended.elapsed();
         eprintln!("mail is taken {took:?} after the cut, {refused} tries");
         assert!(took < SOON, "{took:?}");
-        nodes.wait_drained(Duration::from_secs(30));
+        nodes.wait_drained();
         judge(&history, &customer.taken()).assert_good();
     }
 }

@@ -8,7 +8,7 @@ use jepsen_style_tests::machines::disk::SmallDisk;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, wait_for};
+use jepsen_style_tests::tools::{files_contain, wait_for, wait_within};
 
 fn no_room(nodes: &Nodes) -> bool {
     let status = nodes.status().unwrap_or_default();
@@ -53,24 +53,24 @@ fn p6_full_disks_refuse_and_drain() {
     // Somebody else takes the rest, on every disk.
     let fillers: Vec<_> = disks.iter().map(SmallDisk::fill).collect();
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(60));
+    nodes.wait_drained();
     assert!((1..=3).all(|id| nodes.is_running(id)), "no node ended");
     judge(&history, &customer.taken()).assert_good();
-    wait_for("the bodies to be erased", Duration::from_secs(20), || {
+    wait_within("the bodies to be erased", Duration::from_secs(20), || {
         nodes.status().is_some_and(|s| {
             s["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(|n| n["live_body_bytes"] == 0))
         })
     });
     // The segments that were drained are room again, with or without the filler.
     fillers.iter().for_each(|filler| std::fs::remove_file(filler).unwrap());
-    wait_for("all nodes to take mail", Duration::from_secs(30), || {
+    wait_for("all nodes to take mail", || {
         let status = nodes.status().unwrap_or_default();
         status["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(|node| node["accepting"] == true))
     });
     let sent = clients[0].transact("again", &["r"], &message("again", 1000));
     assert_eq!(sent.outcome, Outcome::Ok, "mail is taken again without an operator");
     history.push(sent);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
     drop(nodes);
 }
@@ -85,7 +85,7 @@ fn p6_without_room_new_mail_is_refused_and_draining_goes_on() {
     let history = vec![client.transact("queued", &["r"], &message("queued", 1000))];
     assert_eq!(history[0].outcome, Outcome::Ok);
     // Without room no node takes a body that it does not have yet.
-    wait_for("all nodes to have it", Duration::from_secs(20), || {
+    wait_for("all nodes to have it", || {
         (1..=3).all(|id| files_contain(&nodes.data(id), b"canary-queued-line"))
     });
     for id in 1..=3 {
@@ -97,8 +97,8 @@ fn p6_without_room_new_mail_is_refused_and_draining_goes_on() {
         std::fs::write(&file, text).unwrap();
         nodes.start(id);
     }
-    wait_for("the nodes to be back", Duration::from_secs(30), || nodes.leader().is_some());
-    wait_for("the log to be applied", Duration::from_secs(20), || nodes.queued() == Some(1));
+    wait_for("the nodes to be back", || nodes.leader().is_some());
+    wait_for("the log to be applied", || nodes.queued() == Some(1));
     let status = nodes.status().unwrap();
     assert_eq!(status["accepting"], false);
     assert!(status["why_not"].as_str().unwrap().contains("no room"), "{status}");
@@ -109,7 +109,7 @@ fn p6_without_room_new_mail_is_refused_and_draining_goes_on() {
     let refused = client.transact("refused", &["r"], &message("refused", 1000));
     assert_eq!(refused.outcome, Outcome::Fail(452));
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }
 
@@ -157,9 +157,7 @@ fn p6_one_full_disk_stops_nobody() {
         assert_eq!(send(&nodes, format!("before{n:02}"), 50_000), Outcome::Ok);
     }
     let filler = disk.fill();
-    wait_for("leadership to move", Duration::from_secs(30), || {
-        nodes.leader().is_some_and(|leader| leader != small)
-    });
+    wait_for("leadership to move", || nodes.leader().is_some_and(|leader| leader != small));
     nodes.wait_accepting();
     for n in 0..300 {
         assert_eq!(send(&nodes, format!("while{n:03}"), 200_000), Outcome::Ok, "message {n}");
@@ -173,8 +171,8 @@ fn p6_one_full_disk_stops_nobody() {
     assert_eq!(at_it.transact("refused", &["r"], &message("refused", 900)).outcome, Outcome::Fail(452));
     // What is settled needs no room: it comes as entries without bodies.
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(60));
-    wait_for("the full one to catch up", Duration::from_secs(40), || {
+    nodes.wait_drained();
+    wait_for("the full one to catch up", || {
         node(&nodes, small, "last_index").is_some()
             && node(&nodes, small, "last_index") >= node(&nodes, 1, "last_index")
             && node(&nodes, small, "live_body_bytes") == Some(0)
@@ -182,7 +180,7 @@ fn p6_one_full_disk_stops_nobody() {
     assert!(nodes.is_running(small));
     judge(&history, &customer.taken()).assert_good();
     std::fs::remove_file(filler).unwrap();
-    wait_for("it to take mail again", Duration::from_secs(20), || {
+    wait_for("it to take mail again", || {
         let mut client = Client::connect(small, &nodes.smtp(small)).unwrap();
         client.transact("again", &["r"], &message("again", 900)).outcome == Outcome::Ok
     });
@@ -210,15 +208,15 @@ fn p6_a_body_in_flight_to_a_full_follower_blocks_no_settlement() {
     nodes.kill(full);
     std::thread::scope(|scope| {
         let sending = scope.spawn(|| client.finish(transaction));
-        wait_for("the leader to append it, or to give up", Duration::from_secs(60), || {
+        wait_for("the leader to append it, or to give up", || {
             sending.is_finished() || files_contain(&nodes.data(leader), b"canary-in-flight-line")
         });
         nodes.start(full);
         history.push(sending.join().unwrap());
     });
     customer.set_down(false);
-    nodes.wait_drained(Duration::from_secs(40));
-    wait_for("the leader to refuse mail", Duration::from_secs(20), || {
+    nodes.wait_drained();
+    wait_for("the leader to refuse mail", || {
         let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
         client.say("MAIL FROM:<late@client.test.example>\r\n").unwrap() == 452
     });
@@ -228,7 +226,6 @@ fn p6_a_body_in_flight_to_a_full_follower_blocks_no_settlement() {
 #[test]
 fn p6_a_full_follower_takes_committed_bodies_once_the_other_is_gone() {
     let customer = Customer::start();
-    let patience = Duration::from_secs(40);
     customer.set_down(true);
     let mut nodes = Nodes::start_all(customer.address());
     let leader = nodes.wait_leader();
@@ -244,11 +241,11 @@ fn p6_a_full_follower_takes_committed_bodies_once_the_other_is_gone() {
     nodes.start(full);
     let commits = || node(&nodes, leader, "applied_index").unwrap_or(0);
     let before = commits();
-    wait_for("eight seconds of commits", patience, || commits() > before + 8);
+    wait_for("eight seconds of commits", || commits() > before + 8);
     assert!(!files_contain(&nodes.data(full), b"canary-a-line"), "it has used its reserve without need");
     nodes.kill(other);
     customer.set_down(false);
-    nodes.wait_drained(patience);
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }
 
@@ -259,26 +256,25 @@ fn p3_p6_a_full_follower_that_needs_a_snapshot_catches_up_and_erases() {
     let mut nodes = Nodes::start_with(|_, text| text.replace("[storage]", "[storage]\nkeep_entries = 50"));
     nodes.route("test.example", customer.address());
     let leader = nodes.wait_leader();
-    let patience = Duration::from_secs(30);
     let full = leader % 3 + 1;
     let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
     let mut send =
         |name: &str, text: &[u8]| assert_eq!(client.transact(name, &["r"], text).outcome, Outcome::Ok);
     send("first", &[&message("first", 800)[..], b"a line to erase\r\n"].concat());
     let data = nodes.data(full);
-    wait_for("the follower's copy", patience, || files_contain(&data, b"a line to erase"));
+    wait_for("the follower's copy", || files_contain(&data, b"a line to erase"));
 
     nodes.kill(full);
     let of_leader = |key| nodes.status().and_then(|it| it["nodes"][leader as usize - 1][key].as_u64());
     let missed_from = of_leader("last_index").unwrap();
     customer.set_down(false);
     (0..100).map(|n| format!("later{n}")).for_each(|name| send(&name, &message(&name, 800)));
-    nodes.wait_drained(patience);
-    wait_for("the floor to pass the follower", patience, || of_leader("floor_index") > Some(missed_from + 1));
+    nodes.wait_drained();
+    wait_for("the floor to pass the follower", || of_leader("floor_index") > Some(missed_from + 1));
 
     let text = std::fs::read_to_string(nodes.config(full)).unwrap();
     let text = text.replace("reserve_bytes = \"16MiB\"", "reserve_bytes = \"900000GiB\"");
     std::fs::write(nodes.config(full), text).unwrap();
     nodes.start(full);
-    wait_for("the follower's erasure", patience, || !files_contain(&data, b"a line to erase"));
+    wait_for("the follower's erasure", || !files_contain(&data, b"a line to erase"));
 }

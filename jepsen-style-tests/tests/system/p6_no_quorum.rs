@@ -8,7 +8,7 @@ use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, free_port, ready, wait_for};
+use jepsen_style_tests::tools::{files_contain, free_port, ready, wait_for, wait_within};
 
 fn send(nodes: &Nodes, node: u64, name: &str) -> Sent {
     let mut client = Client::connect(node, &nodes.smtp(node)).unwrap();
@@ -28,7 +28,7 @@ fn p6_two_of_three_nodes_down_means_no_250_and_nothing_lost() {
     nodes.kill(3);
     history.push(open.finish(transaction));
     assert_ne!(history[1].outcome, Outcome::Ok, "a message in flight gets no 250");
-    wait_for("451 at MAIL", Duration::from_secs(20), || {
+    wait_for("451 at MAIL", || {
         let sent = send(&nodes, 1, "refused");
         assert_ne!(sent.outcome, Outcome::Ok);
         let code = sent.outcome.clone();
@@ -40,7 +40,7 @@ fn p6_two_of_three_nodes_down_means_no_250_and_nothing_lost() {
     nodes.wait_accepting();
     history.push(send(&nodes, 2, "after"));
     assert_eq!(history.last().unwrap().outcome, Outcome::Ok);
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     let verdict = judge(&history, &customer.taken());
     assert_eq!(verdict.lost, Vec::<String>::new());
     assert_eq!(verdict.unexpected, Vec::<String>::new(), "451 means that it is never delivered");
@@ -65,7 +65,7 @@ fn p6_two_nodes_on_one_power_feed_are_not_enough() {
     let sent = send(&nodes, 1, "unplaced");
     assert_eq!(sent.outcome, Outcome::Fail(451));
     history.push(sent);
-    wait_for("load balancers to hear of it", Duration::from_secs(25), || {
+    wait_within("load balancers to hear of it", Duration::from_secs(25), || {
         ready().contains("power and network")
     });
     let status = nodes.status().unwrap();
@@ -75,12 +75,12 @@ fn p6_two_nodes_on_one_power_feed_are_not_enough() {
     );
     nodes.start(3);
     nodes.wait_accepting();
-    wait_for("placement to be back", Duration::from_secs(20), || {
+    wait_for("placement to be back", || {
         let sent = send(&nodes, 2, &format!("after-{}", history.len()));
         history.push(sent.clone());
         sent.outcome == Outcome::Ok
     });
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }
 
@@ -104,7 +104,7 @@ fn p6_two_wiped_nodes_never_form_a_cluster_without_the_third() {
     assert_eq!(send(&nodes, 1, "waits").outcome, Outcome::Ok);
     let mail = message("waits", 1000);
     let has_it = |nodes: &Nodes| files_contain(&nodes.data(3), &mail[mail.len() - 500..]);
-    wait_for("the third to have it", Duration::from_secs(10), || has_it(&nodes));
+    wait_for("the third to have it", || has_it(&nodes));
     (1..=3).for_each(|id| nodes.kill(id));
     for id in [1, 2] {
         std::fs::remove_dir_all(nodes.data(id)).unwrap();

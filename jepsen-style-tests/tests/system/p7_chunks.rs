@@ -8,7 +8,7 @@ use jepsen_style_tests::checkers::{NAME, judge};
 use jepsen_style_tests::run::customer::{Chunks, Customer};
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, wait_for};
+use jepsen_style_tests::tools::{files_contain, wait_for, wait_within};
 
 /// Opens a transaction for `r@test.example`.
 fn envelope(client: &mut Client) {
@@ -53,7 +53,7 @@ fn p7_messages_in_chunks_arrive_as_they_were_sent() {
         let name = format!("{name}-after");
         history.push(client.transact(&name, &["r"], &message(&name, 500)));
     }
-    nodes.wait_drained(Duration::from_secs(60));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
     // Three messages in one go (RFC 2920), all of them in chunks: each has its replies, in order.
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
@@ -68,7 +68,7 @@ fn p7_messages_in_chunks_arrive_as_they_were_sent() {
     client.send(&wire).unwrap();
     assert!((0..12).all(|_| client.reply().unwrap() == 250));
     let before = history.len();
-    wait_for("all three to arrive", Duration::from_secs(20), || customer.count() == before + 3);
+    wait_for("all three to arrive", || customer.count() == before + 3);
 }
 
 #[test]
@@ -132,10 +132,10 @@ fn p7_a_chunk_that_is_refused_is_read_and_never_delivered() {
     }
     let good = client.transact("good", &["r"], &message("good", 1000));
     assert_eq!(good.outcome, Outcome::Ok);
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     judge(&[good], &customer.taken()).assert_good();
     assert_eq!(customer.count(), 1);
-    wait_for("the pieces of what was given up to be erased", Duration::from_secs(15), || {
+    wait_within("the pieces of what was given up to be erased", Duration::from_secs(15), || {
         let names = ["reset", "greeted", "toobig", "between", "within"];
         names.iter().all(|name| {
             let canary = format!("canary-{name}-line");
@@ -172,9 +172,7 @@ fn p7_messages_go_out_in_chunks_where_they_are_taken() {
             history.push(client.transact(name, &[name], &message(name, 300_000)));
         }
         assert!(history.iter().all(|sent| sent.outcome == Outcome::Ok));
-        wait_for("all but the refused one to be taken", Duration::from_secs(60), || {
-            customer.count() == history.len() - 1
-        });
+        wait_for("all but the refused one to be taken", || customer.count() == history.len() - 1);
         let said = customer.commands();
         let [data, bdat] =
             ["DATA", "BDAT"].map(|verb| said.iter().filter(|line| line.starts_with(verb)).count());
@@ -200,7 +198,7 @@ fn p1_a_destination_that_knows_no_chunks_gets_its_mail() {
         client.transact(name, &["r"], &message(name, bytes))
     });
     assert!(sent.iter().all(|sent| sent.outcome == Outcome::Ok));
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     judge(&sent, &customer.taken()).assert_good();
     let bdat = customer.commands().iter().filter(|line| line.starts_with("BDAT")).count();
     assert!((1..=2).contains(&bdat), "asked {bdat} times");

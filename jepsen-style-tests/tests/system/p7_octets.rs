@@ -9,7 +9,7 @@ use jepsen_style_tests::run::customer::{Chunks, Customer};
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools;
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{wait_for, wait_within};
 
 #[test]
 fn p7_odd_messages_arrive_as_they_were_sent() {
@@ -59,7 +59,7 @@ fn p7_odd_messages_arrive_as_they_were_sent() {
             assert_eq!(sent.outcome, Outcome::Ok, "{name}");
             history.push(sent);
         }
-        nodes.wait_drained(Duration::from_secs(60));
+        nodes.wait_drained();
         judge(&history, &customer.taken()[before..]).assert_good();
     }
 }
@@ -93,7 +93,7 @@ fn real_mail_arrives_by(dir: &std::path::Path, chunks: Chunks) {
         history.push(sent);
     }
     assert!(history.len() > 1, "{} holds mail", dir.display());
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }
 
@@ -166,10 +166,10 @@ fn p7_what_is_refused_is_never_delivered() {
     assert_eq!(client.say("MAIL FROM:<a@b.example>\r\n").unwrap(), 250);
     assert_eq!(client.insist("RCPT TO:<u@elsewhere.example>\r\n").unwrap(), 550);
     assert_eq!(client.say("DATA\r\n").unwrap(), 554);
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
     assert_eq!(customer.count(), 1);
-    wait_for("the pieces of the dead client to be erased", Duration::from_secs(10), || {
+    wait_within("the pieces of the dead client to be erased", Duration::from_secs(10), || {
         (1..=3).all(|id| !jepsen_style_tests::tools::files_contain(&nodes.data(id), b"canary-dying-line"))
     });
 }
@@ -194,7 +194,7 @@ fn every_fate_of_a_recipient() {
         sent.recipients.retain(|r| !r.starts_with("bounce") && !r.starts_with("no"));
         history.push(sent);
     }
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     let (notices, copies): (Vec<_>, Vec<_>) =
         customer.taken().into_iter().partition(|t| t.recipient == "sender");
     judge(&history, &copies).assert_good();
@@ -231,7 +231,7 @@ fn every_fate_of_a_recipient() {
     assert_eq!(client.say("DATA\r\n").unwrap(), 354);
     client.send(b"Subject: x\r\n\r\n").unwrap();
     assert_eq!(client.say(".\r\n").unwrap(), 250);
-    wait_for("the kept message", Duration::from_secs(20), || {
+    wait_for("the kept message", || {
         String::from_utf8_lossy(&nodes.ask(&["queue", "list"]).stdout).contains("its bounce failed")
     });
     assert_eq!(null(), 3, "one notice, refused");

@@ -54,7 +54,7 @@ fn p8_who_is_refused_again_and_again_is_slowed_down() {
         asked.elapsed()
     };
     assert!(send("slowly") > Duration::from_secs(4), "it might be a guesser");
-    wait_for("that to be over", Duration::from_secs(30), || send("good") < Duration::from_secs(2));
+    wait_for("that to be over", || send("good") < Duration::from_secs(2));
 }
 
 /// Tests that assert a time.
@@ -159,7 +159,7 @@ mod alone {
         assert!(resident >> 10 < RESIDENT_MAX_MIB, "{} MiB", resident >> 10);
         assert!(beside < enough, "{beside:?}, {at_rest:?} at rest");
         drop((idle, encrypted, half_sent));
-        nodes.wait_drained(Duration::from_secs(30));
+        nodes.wait_drained();
         assert!(customer.taken().iter().all(|taken| taken.recipient != "half"));
     }
 }

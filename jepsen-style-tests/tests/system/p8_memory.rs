@@ -52,12 +52,12 @@ fn p8_unfinished_messages_stay_within_their_memory() {
     drop(clients);
     // A session that waits for room looks at its client again after 10 s at the most.
     let gone = Instant::now();
-    wait_for("room", Duration::from_secs(30), || {
+    wait_for("room", || {
         let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
         client.transact("next", &["r"], &message("next", 3_000_000)).outcome == Outcome::Ok
     });
     assert!(gone.elapsed() < Duration::from_secs(20), "room came after {:?}", gone.elapsed());
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
 }
 
 /// What a message held that is refused counts no more, and so is not kept until its client has sent the rest.
@@ -172,14 +172,14 @@ fn p8_a_full_queue_takes_no_more() {
     let send = |name: &str| send_to(&nodes.smtp(1), name);
     // The last eighth is for others than strangers.
     (0..7).for_each(|n| assert_eq!(send(&format!("waits{n}")), Outcome::Ok));
-    wait_for("the bound for strangers", Duration::from_secs(20), || send("more") == Outcome::Fail(452));
+    wait_for("the bound for strangers", || send("more") == Outcome::Fail(452));
     assert_eq!(send_to(&own, "own"), Outcome::Ok);
-    wait_for("the bound to count", Duration::from_secs(20), || send_to(&own, "last") == Outcome::Fail(452));
+    wait_for("the bound to count", || send_to(&own, "last") == Outcome::Fail(452));
     // Only the leader counts them, and load balancers hear of it from each node.
     let all_say = |code: &str| health.iter().all(|address| ready(address).starts_with(code));
-    wait_for("load balancers to hear of it", Duration::from_secs(20), || all_say("HTTP/1.1 503 "));
+    wait_for("load balancers to hear of it", || all_say("HTTP/1.1 503 "));
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(Duration::from_secs(30));
-    wait_for("load balancers to hear of room", Duration::from_secs(20), || all_say("HTTP/1.1 200 "));
-    wait_for("room", Duration::from_secs(20), || send("again") == Outcome::Ok);
+    nodes.wait_drained();
+    wait_for("load balancers to hear of room", || all_say("HTTP/1.1 200 "));
+    wait_for("room", || send("again") == Outcome::Ok);
 }

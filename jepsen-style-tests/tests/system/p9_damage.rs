@@ -11,7 +11,7 @@ use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, wait_for};
+use jepsen_style_tests::tools::{files_contain, wait_for, wait_within};
 use memchr::memmem;
 
 /// Three nodes with mail that waits, in more than one segment each, and mail that has passed.
@@ -36,7 +36,7 @@ fn waiting() -> Waiting {
         }
     };
     send(&nodes, (0..40).map(|n| format!("passed{n:02}")).collect(), 20_000);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     nodes.route("test.example", away.address());
     send(&nodes, names(), 230_000);
     assert!(history.iter().all(|s| s.outcome == Outcome::Ok));
@@ -186,7 +186,7 @@ fn look_offline(dir: &Path, harm: &str) {
 /// The customer is there: all that waits goes to it, and nothing is lost or altered.
 fn deliver_all(nodes: &Nodes, customer: &Customer, history: &[Sent]) {
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(Duration::from_secs(60));
+    nodes.wait_drained();
     judge(history, &customer.taken()).assert_good();
 }
 
@@ -197,7 +197,7 @@ fn wait_for_copies(nodes: &Nodes, id: u64) {
         missing.collect::<Vec<_>>()
     };
     let came = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        wait_for("its copies", Duration::from_secs(30), || missing().is_empty());
+        wait_for("its copies", || missing().is_empty());
     }));
     assert!(came.is_ok(), "node {id} lacks {:?}; {:?}", missing(), nodes.status());
 }
@@ -209,7 +209,7 @@ fn damage_all(harms: &[&str]) {
         let leader = nodes.wait_leader();
         let victim = if n % 2 == 0 { leader % 3 + 1 } else { leader };
         // What is dead may be damaged as it likes: no harm is done to that.
-        wait_for("the dead to be overwritten", Duration::from_secs(20), || {
+        wait_within("the dead to be overwritten", Duration::from_secs(20), || {
             let status = nodes.status();
             let all = status.as_ref().and_then(|s| s["nodes"].as_array());
             all.is_some_and(|nodes| nodes.iter().all(|n| n["erase_backlog"] == 0))
@@ -267,7 +267,7 @@ fn p9_an_old_copy_of_a_directory_costs_no_mail() {
         history.push(client.transact(&name, &["r"], &message(&name, 3000)));
     }
     assert!(history.iter().all(|s| s.outcome == Outcome::Ok));
-    wait_for("the copied node to have acknowledged them", Duration::from_secs(20), || {
+    wait_for("the copied node to have acknowledged them", || {
         let Some(status) = nodes.status() else { return false };
         let node = |id: u64| status["nodes"].as_array().and_then(|all| all.iter().find(|n| n["id"] == id));
         let last = node(leader).and_then(|n| n["last_index"].as_u64());
@@ -295,7 +295,7 @@ fn p9_a_body_that_is_damaged_everywhere_halts_loudly() {
     }
     (1..=3).for_each(|id| nodes.start(id));
     let mut halted = None;
-    wait_for("somebody to halt", Duration::from_secs(30), || {
+    wait_for("somebody to halt", || {
         halted = (1..=3).find(|id| nodes.stderr(*id).contains("no other node has it"));
         halted.is_some()
     });
@@ -333,9 +333,7 @@ fn p9_records_that_are_damaged_everywhere_are_named() {
     (1..=3).for_each(|id| nodes.start(id));
     let of = |name: &str| history.iter().find(|sent| sent.name == name).and_then(|sent| sent.id.clone());
     let [octets_tell, rows_tell, whole] = ["waits07", "waits14", "waits20"].map(|name| of(name).unwrap());
-    wait_for("all to say so", Duration::from_secs(30), || {
-        (1..=3).all(|id| nodes.stderr(id).contains("nothing is given up"))
-    });
+    wait_for("all to say so", || (1..=3).all(|id| nodes.stderr(id).contains("nothing is given up")));
     for id in 1..=3 {
         let said = nodes.stderr(id);
         for word in ["segment", "offset", ", entr", &octets_tell, &rows_tell] {
@@ -358,14 +356,14 @@ fn p9_a_damaged_body_of_settled_mail_is_no_matter() {
     let victim = leader % 3 + 1;
     nodes.kill(victim);
     nodes.route("test.example", customer.address());
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     inflict(&nodes.data(victim), "a flipped bit in a body");
     // Also while the third node is away.
     let other = (1..=3).find(|id| *id != victim && *id != leader).unwrap();
     nodes.kill(other);
     nodes.start(victim);
     nodes.wait_accepting();
-    wait_for("the body to be gone", Duration::from_secs(20), || {
+    wait_within("the body to be gone", Duration::from_secs(20), || {
         names().iter().all(|name| !files_contain(&nodes.data(victim), &canary(name)))
     });
     nodes.start(other);
@@ -394,7 +392,7 @@ fn p9_rot_is_found_and_mended_while_the_nodes_run() {
         let all = status["nodes"].as_array()?.clone();
         all.into_iter().find(|n| n["id"] == victim).map(|n| n["scrub"].clone())
     };
-    wait_for("the rot to be found and mended", Duration::from_secs(60), || {
+    wait_for("the rot to be found and mended", || {
         scrub(&nodes).is_some_and(|s| s["damaged"].as_u64() > Some(0) && s["to_mend"] == 0)
     });
     assert!(files_contain(&nodes.data(victim), &canary("waits03")));
@@ -426,7 +424,7 @@ fn p9_who_lost_what_it_acknowledged_last_elects_no_laggard() {
     });
     nodes.start(forgetful);
     nodes.start(laggard);
-    wait_for("the damage to be noticed", Duration::from_secs(20), || {
+    wait_for("the damage to be noticed", || {
         nodes.stderr(forgetful).contains("ambiguous") || nodes.stderr(forgetful).contains("damage")
     });
     std::thread::sleep(Duration::from_secs(5));
@@ -466,7 +464,7 @@ fn p9_two_damaged_nodes_give_up_nothing_that_only_they_have() {
     }
     (1..=3).for_each(|id| nodes.start(id));
     let said = |nodes: &Nodes, id| nodes.stderr(id).contains("nothing is given up");
-    wait_for("both to say so", Duration::from_secs(30), || said(&nodes, leader) && said(&nodes, second));
+    wait_for("both to say so", || said(&nodes, leader) && said(&nodes, second));
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(nodes.leader(), None);
     for (id, name) in [leader, second].iter().flat_map(|id| late.iter().map(move |name| (*id, name))) {
@@ -500,9 +498,7 @@ fn p9_tails_that_are_ambiguous_everywhere_end_no_service() {
     }
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
-    wait_for("all to say so", Duration::from_secs(20), || {
-        (1..=3).all(|id| nodes.stderr(id).contains("the log's tail is ambiguous"))
-    });
+    wait_for("all to say so", || (1..=3).all(|id| nodes.stderr(id).contains("the log's tail is ambiguous")));
     deliver_all(&nodes, &customer, &history);
 }
 
@@ -519,7 +515,7 @@ fn p5_a_leader_that_restarts_without_its_state_refuses_no_mail() {
     let mut client = Client::connect(other, &nodes.smtp(other)).unwrap();
     let mut send = |name: &str| client.transact(name, &["r"], &message(name, 50_000)).outcome;
     assert_eq!(["first", "second"].map(&mut send), [Outcome::Ok, Outcome::Ok]);
-    wait_for("its copy", Duration::from_secs(20), || files_contain(&nodes.data(leader), &canary("second")));
+    wait_for("its copy", || files_contain(&nodes.data(leader), &canary("second")));
     nodes.kill(leader);
     let (path, at) = place(&nodes.data(leader), "first");
     edit(&path, |octets| {

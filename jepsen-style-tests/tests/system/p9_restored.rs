@@ -3,19 +3,17 @@
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, wait_for, waited};
+use jepsen_style_tests::tools::{PATIENCE, files_contain, wait_for, waited};
 use serde_json::Value;
 
-use crate::common::tools::{assert_fails, run};
+use crate::common::tools::{assert_fails, run, said};
 
-const PATIENCE: Duration = Duration::from_secs(120);
 const UNSAVED: &str = "may have mail that the cluster lacks";
 
 /// Sends `count` messages, of which the last has several pieces.
@@ -62,13 +60,18 @@ fn old_log_files(nodes: &Nodes, id: u64) -> Vec<String> {
 /// Waits until each of the nodes has reported its fork, and has erased its old log.
 fn reports(nodes: &Nodes, ids: &[u64]) -> Vec<Value> {
     let mut all = Vec::new();
-    wait_for("the reports of the fork", PATIENCE, || {
+    wait_for("the reports of the fork", || {
         let answer = serde_json::from_slice::<Value>(&nodes.ask(&["cluster", "forks", "--json"]).stdout);
         all = answer.ok().and_then(|it| it["forks"].as_array().cloned()).unwrap_or_default();
         let is_merged = all.iter().all(|it| it["unsaved"].is_null());
         is_merged && all.len() == ids.len() && ids.iter().all(|id| old_log_files(nodes, *id).is_empty())
     });
     all
+}
+
+/// True if the check says that a machine has not handed over its mail.
+fn fears_for_mail(nodes: &Nodes) -> bool {
+    said(&nodes.ask(&["status", "--check"])).contains(UNSAVED)
 }
 
 #[test]
@@ -113,11 +116,11 @@ fn p9_one_restored_node_does_not_outvote_the_intact_one() {
     assert!(nodes.insist(&["cluster", "transfer", "--to", "1"]).status.success());
     first.set_down(false);
     nodes.insist(&["queue", "retry", "--all"]);
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     judge(&history, &first.taken()).assert_good();
     judge(&later, &second.taken()).assert_good();
-    wait_for("a green check", PATIENCE, || nodes.ask(&["status", "--check"]).status.success());
-    wait_for("the erasure", PATIENCE, || (1..=3).all(|id| !files_contain(&nodes.data(id), b"canary-")));
+    wait_for("a green check", || nodes.ask(&["status", "--check"]).status.success());
+    wait_for("the erasure", || (1..=3).all(|id| !files_contain(&nodes.data(id), b"canary-")));
 }
 
 #[test]
@@ -134,7 +137,7 @@ fn p9_a_merge_survives_a_kill_at_each_stage_and_repeats_no_settled_mail() {
     let mut history = send(&nodes, 1, "r", "saved", 20);
     delivered.set_down(false);
     nodes.insist(&["queue", "retry", "--all"]);
-    wait_for("the early mail", PATIENCE, || nodes.queued() == Some(20));
+    wait_for("the early mail", || nodes.queued() == Some(20));
     delivered.set_down(true);
     nodes.route("later.example", waiting.address());
     nodes.kill_all();
@@ -142,7 +145,7 @@ fn p9_a_merge_survives_a_kill_at_each_stage_and_repeats_no_settled_mail() {
     put_back(&nodes, &[1, 2]);
     [1, 2].iter().for_each(|id| nodes.start(*id));
     history.extend(send(&nodes, 1, "r", "later", 30));
-    wait_for("the leader's purge", PATIENCE, || {
+    wait_for("the leader's purge", || {
         let status = nodes.status().unwrap_or_default();
         status["nodes"][0]["floor_index"].as_u64().max(status["nodes"][1]["floor_index"].as_u64()) > Some(30)
     });
@@ -151,13 +154,13 @@ fn p9_a_merge_survives_a_kill_at_each_stage_and_repeats_no_settled_mail() {
         let before = nodes.stderr(3).len();
         nodes.start(3);
         // A stage that the last start has finished is not logged again.
-        wait_for(line, PATIENCE, || {
+        wait_for(line, || {
             let said = nodes.stderr(3);
             said[returned..].contains(line) && said.len() > before || said.contains("gave way is erased")
         });
         nodes.kill(3);
         if !nodes.stderr(3)[returned..].contains("serving") {
-            wait_for("the sighting", PATIENCE, || run(&nodes, "status --check").contains(UNSAVED));
+            wait_for("the sighting", || fears_for_mail(&nodes));
             assert_fails(&nodes.ask(&["cluster", "remove", "3"]), UNSAVED);
         }
     }
@@ -168,7 +171,7 @@ fn p9_a_merge_survives_a_kill_at_each_stage_and_repeats_no_settled_mail() {
 
     [&waiting, &delivered].iter().for_each(|it| it.set_down(false));
     nodes.insist(&["queue", "retry", "--all"]);
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     assert_eq!((waiting.count(), delivered.count()), (history.len(), early.len()));
     judge(&history, &waiting.taken()).assert_good();
     judge(&early, &delivered.taken()).assert_good();
@@ -216,11 +219,11 @@ fn p9_saved_mail_waits_for_its_lost_route_and_the_report_outlives_a_second_fork(
 
     present.set_down(false);
     nodes.insist(&["queue", "retry", "--all"]);
-    wait_for("the mail of the unchanged route", PATIENCE, || nodes.queued() == Some(5));
+    wait_for("the mail of the unchanged route", || nodes.queued() == Some(5));
     judge(&unchanged, &present.taken()).assert_good();
     ["test.example", "paused.example"].iter().for_each(|domain| nodes.route(domain, present.address()));
     nodes.insist(&["queue", "release", "--all", "--yes"]);
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     assert_eq!(former.count(), 0);
     judge(&[released, history, unchanged].concat(), &present.taken()).assert_good();
 }
@@ -243,7 +246,7 @@ fn p9_saved_mail_to_a_lost_tls_partner_does_not_leave_in_the_clear() {
     let report = &reports(&nodes, &[3])[0];
     assert_eq!([&report["saved"], &report["held"]], [2, 2]);
     send(&nodes, 1, "r@other.example", "plain", 1);
-    wait_for("the other mail", PATIENCE, || nodes.queued() == Some(2));
+    wait_for("the other mail", || nodes.queued() == Some(2));
     assert_eq!(smarthost.count(), 1);
 }
 
@@ -264,7 +267,7 @@ fn p9_two_intact_nodes_of_five_save_their_mail_once() {
     assert!(reports(&nodes, &[4, 5]).iter().all(|report| report["saved"] == 20));
     customer.set_down(false);
     nodes.insist(&["queue", "retry", "--all"]);
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     assert_eq!(customer.count(), history.len());
     judge(&history, &customer.taken()).assert_good();
 }
@@ -277,15 +280,16 @@ fn p9_the_mail_of_a_node_that_the_restored_cluster_has_removed_is_not_forgotten(
     copy(&mut nodes, &[1, 2]);
     let history = send(&nodes, 3, "r", "only-here", 5);
     nodes.route("later.example", customer.address());
-    wait_for("the third copy", PATIENCE, || files_contain(&nodes.data(3), b"later.example"));
+    wait_for("the third copy", || files_contain(&nodes.data(3), b"later.example"));
     nodes.kill_all();
 
     put_back(&nodes, &[1, 2]);
     [1, 2].iter().for_each(|id| nodes.start(*id));
-    nodes.insist(&["cluster", "remove", "3"]);
-    assert!(!run(&nodes, "status --check").contains(UNSAVED));
+    nodes.wait_accepting();
+    assert!(nodes.insist(&["cluster", "remove", "3"]).status.success());
+    assert!(!fears_for_mail(&nodes));
     nodes.start(3);
-    wait_for("the sighting", PATIENCE, || run(&nodes, "status --check").contains(UNSAVED));
+    wait_for("the sighting", || fears_for_mail(&nodes));
     nodes.kill(3);
     assert_fails(&nodes.ask(&["status", "--check"]), UNSAVED);
     assert!(run(&nodes, "cluster forks").contains("store export"));
@@ -294,7 +298,7 @@ fn p9_the_mail_of_a_node_that_the_restored_cluster_has_removed_is_not_forgotten(
     holdfast(&["store", "export", nodes.data(3).to_str().unwrap(), "--send-to", customer.address()]);
     assert_eq!(customer.count(), history.len());
     nodes.insist(&["cluster", "forks", "--acknowledge", "3"]);
-    wait_for("the end of the problem", PATIENCE, || !run(&nodes, "status --check").contains(UNSAVED));
+    wait_for("the end of the problem", || !fears_for_mail(&nodes));
 }
 
 #[test]
@@ -321,7 +325,7 @@ fn p9_a_clone_beside_its_original_takes_no_part() {
     clone.kill().unwrap();
     clone.wait().unwrap();
     assert!(holds_back && !says("serving"), "{}", std::fs::read_to_string(&said).unwrap());
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
     assert!(reports(&nodes, &[]).is_empty());
 }

@@ -131,7 +131,7 @@ fn only_members_propose_and_fetch_bodies() {
     assert!(removed.status.success(), "{removed:?}");
     for to in [leader, staying] {
         let mut connection = PeerConnection::open(&nodes, leaving, to);
-        wait_for("the removal to be applied", TIMEOUT, || !connection.gets_the_message(index));
+        wait_for("the removal to be applied", || !connection.gets_the_message(index));
         connection.assert_refused(index);
     }
     kept_open.assert_refused(index);

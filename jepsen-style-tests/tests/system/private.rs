@@ -43,7 +43,7 @@ fn stranger(nodes: &Nodes) -> Client {
 }
 
 fn wait_said(nodes: &Nodes, command: &str, words: &str) {
-    wait_for(words, TIMEOUT, || run(nodes, command).contains(words));
+    wait_for(words, || run(nodes, command).contains(words));
 }
 
 #[test]
@@ -55,18 +55,18 @@ fn a_host_that_has_done_tls_gets_no_plaintext_from_any_leader() {
     let address = server.address();
     nodes.route("clinic.example", &address);
     send(client(&nodes), ANN, &[ANN], &letter(ANN));
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     drop(server);
     let stripped = Customer::start_at(&address);
     send(client(&nodes), ANN, &[ANN], &letter(ANN));
     wait_said(&nodes, "status", "has done TLS before");
     nodes.kill(nodes.wait_leader());
-    wait_for("the next leader's check", TIMEOUT, || {
+    wait_for("the next leader's check", || {
         said(&nodes.ask(&["route", "check", "clinic.example"])).contains("has done TLS before")
     });
     assert_eq!(stripped.count(), 0);
     nodes.set_route("clinic.example", &["--tls", "none"]);
-    wait_for("the mail", TIMEOUT, || stripped.count() == 1);
+    wait_for("the mail", || stripped.count() == 1);
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn waiting_mail_keeps_its_tls_policy_until_an_operator_names_another() {
     nodes.insist(&["route", "remove", "held.example", "--hold"]);
 
     let follower = nodes.wait_leader() % 3 + 1;
-    wait_for("the follower", TIMEOUT, || {
+    wait_for("the follower", || {
         said(&holdfast(&["route", "list", "--config", &nodes.config(follower)])).contains("held")
     });
     nodes.stop(follower);
@@ -105,10 +105,10 @@ fn waiting_mail_keeps_its_tls_policy_until_an_operator_names_another() {
         let answer = run(&nodes, &format!("route set {words} --to {to} --force"));
         assert!(answer.contains("verify"), "{words}: {answer}");
     }
-    wait_for("four refusals", TIMEOUT, || run(&nodes, "queue shape").matches("TLS is required").count() == 4);
+    wait_for("four refusals", || run(&nodes, "queue shape").matches("TLS is required").count() == 4);
     assert_eq!(server.count(), 0);
     domains.iter().for_each(|domain| nodes.set_route(domain, &["--tls", "opportunistic"]));
-    wait_for("the mail", TIMEOUT, || server.count() == 4);
+    wait_for("the mail", || server.count() == 4);
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn a_tls_partner_gets_nothing_in_the_domains_name_in_plaintext() {
     assert_eq!(cron.say("EHLO web1.clinic.example\r\n").unwrap(), 250);
     send(cron, "root", to, "From: root\r\n\r\ntext\r\n");
     send(client(&nodes), "eve@other.example", to, &letter("eve@other.example"));
-    wait_for("the other domain's mail", TIMEOUT, || nodes.queued() == Some(6) && world.count() > 0);
+    wait_for("the other domain's mail", || nodes.queued() == Some(6) && world.count() > 0);
     wait_said(&nodes, "queue shape", "TLS partner");
     assert_fails(&nodes.ask(&["route", "check", "lab.example"]), "TLS partner");
     let file = nodes.dir().join("routes.toml");
@@ -150,7 +150,7 @@ fn a_tls_partner_gets_nothing_in_the_domains_name_in_plaintext() {
     }
     assert_eq!(world.count(), 1);
     nodes.set_route("clinic.example", &["--tls-partners", ""]);
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_directory_with_a_partners_mail_and_a_held_policy_opens() {
     let world = Customer::start_at("127.0.0.1:2601");
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
-    wait_for("both reasons", TIMEOUT, || {
+    wait_for("both reasons", || {
         run(&nodes, "queue retry --all");
         run(&nodes, "queue shape").contains("TLS partner")
     });
@@ -200,12 +200,12 @@ fn a_withdrawn_right_ends_in_open_sessions_and_no_other_does() {
     fs::write(nodes.config(1), fs::read_to_string(nodes.config(1)).unwrap().replace(RELAY, "[smtp]\n"))
         .unwrap();
     signal("HUP", nodes.pid(1).unwrap());
-    wait_for("the end of a changed password", TIMEOUT, || ann.say("NOOP\r\n").unwrap() == 421);
-    wait_for("the end of a network", TIMEOUT, || by_network.say("NOOP\r\n").unwrap() == 421);
+    wait_for("the end of a changed password", || ann.say("NOOP\r\n").unwrap() == 421);
+    wait_for("the end of a network", || by_network.say("NOOP\r\n").unwrap() == 421);
     assert_eq!(eve.say("Subject: stolen\r\n\r\n.\r\n").unwrap(), 450);
     assert_eq!(bob_session.say("NOOP\r\n").unwrap(), 250);
     Submitter(bob_session).send(ANN, "x@far.example", &letter(ANN)).unwrap();
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     assert_eq!(server.count(), 1);
 }
 
@@ -215,7 +215,7 @@ fn disks_and_backups_are_encrypted_with_the_keys_of_init() {
     nodes.route("secret-clinic.example", NOWHERE);
     send(client(&nodes), ANN, &["bo@secret-clinic.example"], "Subject: a\r\n\r\nMARK-OF-THE-BODY\r\n");
     let has_mail = |id| files_contain(&nodes.data(id), b"MARK-OF-THE-BODY");
-    wait_for("the node whose key is gone", TIMEOUT, || has_mail(3));
+    wait_for("the node whose key is gone", || has_mail(3));
     assert!(!has_mail(1) && !has_mail(2));
     let doctor = |id| said(&holdfast(&["doctor", "--config", &nodes.config(id)]));
     assert!(doctor(3).contains("lies unencrypted"));
@@ -229,9 +229,11 @@ fn disks_and_backups_are_encrypted_with_the_keys_of_init() {
     let has_route = |name| String::from_utf8_lossy(&fs::read(path(name)).unwrap()).contains("secret-clinic");
     nodes.insist(&["backup", &path("sealed")]);
     nodes.insist(&["restore", &path("sealed"), "--verify"]);
+    nodes.insist(&["backup", &path("plain"), "--unencrypted"]);
+    assert_fails(&nodes.ask(&["restore", &path("plain"), "--verify"]), "use --unencrypted");
+    assert!(nodes.ask(&["restore", &path("plain"), "--verify", "--unencrypted"]).status.success());
     fs::remove_file(path("backup.key")).unwrap();
     assert_fails(&nodes.ask(&["backup", &path("plain")]), "--unencrypted");
-    nodes.insist(&["backup", &path("plain"), "--unencrypted"]);
     assert!(has_route("plain") && !has_route("sealed"));
 
     nodes.insist(&["node", "new", "4", "--host", "127.0.0.1", "--in-place-of", "3"]);
@@ -257,7 +259,7 @@ fn a_node_that_is_removed_while_it_runs_erases_what_the_cluster_has() {
     send(client(&nodes), ANN, &[ANN], "Subject: a\r\n\r\nMARK-OF-THE-BODY\r\n");
     let gone = if nodes.wait_leader() == 3 { 2 } else { 3 };
     let data = nodes.data(gone);
-    wait_for("its copy", TIMEOUT, || files_contain(&data, b"MARK-OF-THE-BODY"));
+    wait_for("its copy", || files_contain(&data, b"MARK-OF-THE-BODY"));
     nodes.insist(&["cluster", "remove", &gone.to_string()]);
     for _ in 0..2 {
         assert_eq!(nodes.wait_exit(gone, TIMEOUT), Some(5));
@@ -266,7 +268,7 @@ fn a_node_that_is_removed_while_it_runs_erases_what_the_cluster_has() {
         nodes.start(gone);
     }
     server.set_down(false);
-    wait_for("the mail", TIMEOUT, || server.count() == 1);
+    wait_for("the mail", || server.count() == 1);
 }
 
 #[test]
@@ -280,7 +282,7 @@ fn a_receipt_names_only_those_asked_for_and_admits_to_one_machine() {
         &["kim@lab.example", "blind@insurer.example", "defer@insurer.example"],
         &letter(ANN),
     );
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     let ca = nodes.dir().join("pki/ca.crt").display().to_string();
     for (number, (query, names_all)) in
         [("Kim@lab.example", false), ("lab.example", false), (&*id, true), (ANN, true)]
@@ -312,7 +314,7 @@ fn no_header_is_long_enough_to_carry_a_blind_copy() {
     let others = " somebody@clinic.example,\r\n".repeat(30_000);
     assert_eq!(client.say(&format!("To:{others}Bcc: pat@private.example\r\n\r\n.\r\n")).unwrap(), 552);
     send(client, "", &[ANN], &format!("Subject: no empty line\r\n{}", "a line of a log\r\n".repeat(30_000)));
-    wait_for("the script's mail", TIMEOUT, || server.count() == 1);
+    wait_for("the script's mail", || server.count() == 1);
 }
 
 #[test]
@@ -321,9 +323,9 @@ fn the_evidence_of_a_plain_relay_counts_reads_and_names_the_domains_of_plaintext
     let nodes = start(|text| text);
     nodes.route("clinic.example", server.address());
     send(client(&nodes), ANN, &[ANN], &letter(ANN));
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     let out = nodes.dir().join("evidence");
-    wait_for("the reads and the hop", TIMEOUT, || {
+    wait_for("the reads and the hop", || {
         drop(fs::remove_dir_all(&out));
         nodes.insist(&["evidence", "--out", out.to_str().unwrap()]);
         let text = |name| fs::read_to_string(out.join(name)).unwrap_or_default();
@@ -345,14 +347,14 @@ fn senders_are_checked_and_their_bounces_reach_no_internal_address() {
     let cluster = nodes.status().unwrap()["cluster"].as_str().unwrap().to_owned();
     let forged = format!("Authentication-Results: {cluster}; spf=pass\r\n{}", letter("kim@lab.example"));
     send(stranger(&nodes), "kim@lab.example", &[ANN], &forged);
-    wait_for("the mail", TIMEOUT, || server.count() == 1);
+    wait_for("the mail", || server.count() == 1);
     let text = String::from_utf8(server.taken().remove(0).octets).unwrap();
     assert!(text.starts_with(&format!("Authentication-Results: {cluster};\r\n\tspf=fail")), "{text}");
     assert_eq!(text.lines().filter(|it| it.starts_with("Authentication-Results")).count(), 1, "{text}");
 
     send(stranger(&nodes), "kim@lab.example", &["bounce@clinic.example"], &letter("kim@lab.example"));
     let log = || String::from_iter((1..=3).map(|id| nodes.maillog(id)));
-    wait_for("the bounce's attempt", TIMEOUT, || log().contains("to=<kim@lab.example>"));
+    wait_for("the bounce's attempt", || log().contains("to=<kim@lab.example>"));
     assert!(!log().contains("connect to 127.0.0.77"), "{}", log());
 }
 
@@ -365,11 +367,11 @@ fn mail_does_not_wait_for_name_servers_that_have_never_answered() {
     nodes.route("clinic.example", server.address());
     // The full time for each message's lookups would add up to several minutes.
     let mut sent = 0;
-    wait_for("twenty messages", TIMEOUT, || {
+    wait_for("twenty messages", || {
         send(stranger(&nodes), &format!("kim@d{sent}.example"), &[ANN], &letter("kim@lab.example"));
         sent += 1;
         sent == 20
     });
-    wait_for("the mail", TIMEOUT, || server.count() == 20);
+    wait_for("the mail", || server.count() == 20);
     assert!(String::from_utf8_lossy(&server.taken()[0].octets).contains("spf=temperror"));
 }

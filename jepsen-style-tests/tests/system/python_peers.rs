@@ -4,7 +4,6 @@
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use jepsen_style_tests::checkers::NAME;
 use jepsen_style_tests::checkers::history::Outcome;
@@ -63,7 +62,7 @@ impl Server {
             .spawn()
             .unwrap();
         let server = Server(child, address);
-        wait_for("aiosmtpd", Duration::from_secs(20), || std::net::TcpStream::connect(&server.1).is_ok());
+        wait_for("aiosmtpd", || std::net::TcpStream::connect(&server.1).is_ok());
         server
     }
 }
@@ -90,7 +89,7 @@ fn aiosmtpd_on_both_sides() {
         let name = format!("python{n}");
         assert_eq!(client.transact(&name, &["r"], &message(&name, 20_000)).outcome, Outcome::Ok);
     }
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     for n in 0..5 {
         assert!(files_contain(&mailbox, format!("canary-python{n}-line-000100").as_bytes()), "message {n}");
     }
@@ -114,7 +113,7 @@ fn we_log_in_by_what_a_host_knows() {
     nodes.set_route("test.example", &["--to", &host.1, "--tls", "verify", "--pin", &digest]);
     let mut client = Client::connect(0, &nodes.smtp(1)).unwrap();
     assert_eq!(client.transact("login", &["r"], &message("login", 900)).outcome, Outcome::Ok);
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert!(files_contain(&mailbox, b"canary-login-line-000001"));
     // Of a wrong password the mail waits, whoever that is to hear of.
     let other = Server::run(&python, LOGIN, &files.each_ref().map(|file| &**file));
@@ -123,11 +122,11 @@ fn we_log_in_by_what_a_host_knows() {
         let pid = nodes.pid(id).unwrap();
         assert!(signal("HUP", pid));
         let read = "settings and certificates were read again";
-        wait_for(read, Duration::from_secs(10), || nodes.stderr(id).contains(read));
+        wait_for(read, || nodes.stderr(id).contains(read));
     }
     nodes.set_route("test.example", &["--to", &other.1, "--tls", "verify", "--pin", &digest]);
     assert_eq!(client.transact("refused", &["r"], &message("refused", 900)).outcome, Outcome::Ok);
-    wait_for("it to wait", Duration::from_secs(20), || {
+    wait_for("it to wait", || {
         let log: String = (1..=3).map(|id| nodes.maillog(id)).collect();
         log.contains("status=deferred (4.7.8 127.0.0.1 does not let us in: 535 ")
     });
@@ -178,7 +177,7 @@ fn signatures_are_good_behind_us() {
         let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
         client.chunk = (n == 1).then_some(77);
         assert_eq!(client.transact(&name, &["r"], &signed).outcome, Outcome::Ok);
-        nodes.wait_drained(Duration::from_secs(20));
+        nodes.wait_drained();
         let taken = customer.taken().pop().unwrap().octets;
         assert!(run("verify", "dkim.pub", &taken).0, "{}", String::from_utf8_lossy(&taken));
         let changed = String::from_utf8_lossy(&taken).replace("\t \r\n", "\r\n\r\n");

@@ -45,9 +45,7 @@ fn postfixs_source_and_sink() {
         .spawn()
         .unwrap();
     let _sink = Ended(sink);
-    wait_for("smtp-sink", Duration::from_secs(10), || {
-        std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
-    });
+    wait_for("smtp-sink", || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
     let nodes = Nodes::start_all(&format!("127.0.0.1:{port}"));
     let term = nodes.term();
     let status = Command::new(source)
@@ -56,7 +54,7 @@ fn postfixs_source_and_sink() {
         .status()
         .unwrap();
     assert!(status.success());
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     let sent = (1..=3).map(|id| nodes.maillog(id).matches("status=sent").count()).sum::<usize>();
     // A leader that comes next hands off again what it has not heard of yet.
     assert!(sent == 200 || sent > 200 && nodes.term() > term, "{sent}");
@@ -81,12 +79,12 @@ fn p1_postfix_as_the_sender() {
             nodes.kill(leader);
         }
     }
-    wait_for("Postfix to have handed everything on", Duration::from_secs(60), || {
+    wait_for("Postfix to have handed everything on", || {
         postfix.maillog().matches("status=sent (250 2.0.0 Ok: queued as").count() == 120
     });
     assert!(postfix.maillog().contains("TLS connection established to 127.0.0.1"), "{}", postfix.maillog());
     assert!(nodes.maillog(entry).contains("TLS connection established from"));
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     let taken = customer.taken();
     for n in 0..60 {
         let canary = format!("canary-postfix{n:02}-line-000001-");
@@ -131,7 +129,7 @@ fn pflogsumm_reads_the_merged_logs() {
             });
         }
     });
-    nodes.wait_drained(Duration::from_secs(40));
+    nodes.wait_drained();
     let mut lines: Vec<String> =
         (1..=3).flat_map(|id| nodes.maillog(id).lines().map(str::to_string).collect::<Vec<_>>()).collect();
     // By time alone: what a node wrote in one millisecond stays in its order.
@@ -282,9 +280,9 @@ fn swaks_over_implicit_tls() {
     assert!(!done, "{said}");
     let why = "SSL_accept error from localhost[127.0.0.1]: ";
     // Who has to use TLS asks why it fails.
-    wait_for("the reason", Duration::from_secs(10), || nodes.maillog(1).contains(why));
+    wait_for("the reason", || nodes.maillog(1).contains(why));
     assert!(!run(&["--timeout", "3s"]).0, "in the clear");
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert_eq!(customer.count(), 1);
 }
 
@@ -301,7 +299,7 @@ fn swaks_over_starttls() {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
     assert!(said.contains("TLS started") && said.contains("250 2.0.0 Ok: queued as"), "{said}");
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     let taken = customer.taken();
     assert_eq!(taken.len(), 1);
     assert!(String::from_utf8_lossy(&taken[0].octets).contains("with ESMTPS id"));
@@ -348,7 +346,7 @@ fn swaks_with_proxy_headers() {
     let (taken, said) = run(&strict, "1", "192.0.2.9", "u@anywhere.example");
     assert!(!taken, "a stranger's header counts for nothing: {said}");
     assert!(!nodes.maillog(1).contains("[192.0.2.9]"));
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     let traces: Vec<String> =
         customer.taken().iter().map(|t| String::from_utf8_lossy(&t.octets).into_owned()).collect();
     assert_eq!(traces.len(), 3);
@@ -372,7 +370,7 @@ fn exim_in_chunks_both_ways() {
     nodes.route("via.example", customer.address());
     let body: String = (0..20_000).map(|n| format!("line {n}\n.{n}\n..\n")).collect();
     exim.submit("u@via.example", &format!("Subject: out\n\n{body}.\nlast\n"));
-    wait_for("Exim's message to arrive", Duration::from_secs(30), || customer.count() == 1);
+    wait_for("Exim's message to arrive", || customer.count() == 1);
     let taken = String::from_utf8(customer.taken()[0].octets.clone()).unwrap().replace("\r\n", "\n");
     assert!(taken.ends_with(&format!("\n\n{body}.\nlast\n")), "its octets are not those that were sent");
     let log = exim.log();
@@ -383,7 +381,7 @@ fn exim_in_chunks_both_ways() {
     for (name, bytes) in names.into_iter().zip([900, 700_000]) {
         assert_eq!(client.transact(name, &["r"], &message(name, bytes)).outcome, Outcome::Ok);
     }
-    wait_for("Exim to take both", Duration::from_secs(30), || {
+    wait_for("Exim to take both", || {
         exim.log().lines().filter(|line| line.contains("=> r <r@test.example>")).count() == 2
     });
     for (name, bytes) in names.into_iter().zip([900, 700_000]) {
@@ -417,11 +415,9 @@ fn swaks_speaks_for_others() {
     };
     let (done, said) = run(&address, "ADDR=192.0.2.7 PORT=12345");
     assert!(done, "{said}");
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert!(String::from_utf8_lossy(&customer.taken()[0].octets).contains("([192.0.2.7])"));
-    wait_for("a refusal for good", Duration::from_secs(20), || {
-        run(&address, "ADDR=203.0.113.7").1.contains("550 5.7.1")
-    });
+    wait_for("a refusal for good", || run(&address, "ADDR=203.0.113.7").1.contains("550 5.7.1"));
     // Who comes through it is not to say so as well.
     let mut client = Client::connect(1, &address).unwrap();
     for (line, code) in
@@ -452,7 +448,7 @@ fn dovecot_takes_mail_by_lmtp() {
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
     let sent = client.transact("to-a-store", &["ann", "nobody", "full", "bob"], &message("to-a-store", 3000));
     assert_eq!(sent.outcome, Outcome::Ok);
-    nodes.wait_drained(Duration::from_secs(30));
+    nodes.wait_drained();
     let log: String = (1..=3).map(|id| nodes.maillog(id)).collect();
     for (user, status, word) in [
         ("ann", "2.0.0", "sent"),
@@ -468,14 +464,14 @@ fn dovecot_takes_mail_by_lmtp() {
     let copies = users
         .map(|(user, _)| dovecot.mailbox(user).iter().filter(|copy| copy.contains("to-a-store")).count());
     assert_eq!(copies, [1, 1, 0]);
-    wait_for("the notice on both", Duration::from_secs(10), || customer.count() == 1);
+    wait_for("the notice on both", || customer.count() == 1);
     // Who is told of success is told of the delivery itself.
     for line in ["MAIL FROM:<told@client.test.example>", "RCPT TO:<ann@test.example> NOTIFY=SUCCESS"] {
         assert_eq!(client.say(&format!("{line}\r\n")).unwrap(), 250);
     }
     assert_eq!(client.say("DATA\r\n").unwrap(), 354);
     assert_eq!(client.say("Subject: told\r\n\r\n.\r\n").unwrap(), 250);
-    wait_for("the notice of success", Duration::from_secs(10), || customer.count() == 2);
+    wait_for("the notice of success", || customer.count() == 2);
     let notice = String::from_utf8_lossy(&customer.taken()[1].octets).into_owned();
     assert!(notice.contains("Action: delivered"), "{notice}");
     let listed = nodes.ask(&["route", "list"]).stdout;

@@ -3,14 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use jepsen_style_tests::peers::odd_host::{PIPELINING, good, host, log, send};
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::wait_for;
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const LOCKSTEP: &str = "250 odd.example\r\n";
 
 thread_local! {
@@ -74,7 +72,7 @@ impl<'a> Case<'a> {
 
     /// Waits until the mail log has `count` results with `status`.
     fn wait(&self, status: &str, count: usize) {
-        wait_for(status, PATIENCE, || self.logged(status) >= count);
+        wait_for(status, || self.logged(status) >= count);
     }
 
     fn logged(&self, status: &str) -> usize {
@@ -204,7 +202,7 @@ fn a_utf8_subject_reaches_a_host_without_smtputf8() {
         assert!(client.say(&format!("{line}\r\n")).unwrap() < 400);
     }
     assert_eq!(client.say("Subject: Cron prüfen\r\n\r\ndone\r\n.\r\n").unwrap(), 250);
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     let heard = heard.lock().unwrap();
     for line in [" MAIL FROM:<cron@test.example>", " RCPT TO:<r@test.example>", " Subject: Cron prüfen"] {
         assert!(heard.iter().any(|heard| heard.ends_with(line)), "{line}: {heard:?}");

@@ -1,8 +1,6 @@
 //! Mail that is not to go in the clear. REQUIRETLS (RFC 8689): what asks for it goes only where the host is known by its certificate and promises the same, and comes back otherwise.
 //! The next hop that knows of it is another cluster of the product's.
 
-use std::time::Duration;
-
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::peers::knot::key_digest;
 use jepsen_style_tests::peers::postfix::Postfix;
@@ -44,7 +42,7 @@ fn mail_that_requires_tls_goes_where_all_promise_it() {
     far.route("test.example", customer.address());
     let notice_to = |sender: &str| {
         let own = || senders_own.taken().into_iter().find(|taken| taken.recipient == sender);
-        wait_for("a notice", Duration::from_secs(30), || own().is_some());
+        wait_for("a notice", || own().is_some());
         String::from_utf8_lossy(&own().unwrap().octets).into_owned()
     };
     // Nobody vouches for the certificate.
@@ -73,7 +71,7 @@ fn mail_that_requires_tls_goes_where_all_promise_it() {
     to_pinned(&far.smtp(1));
     // What does not ask for it goes all the way.
     send(&near, "any", "");
-    [&near, &far].iter().for_each(|nodes| nodes.wait_drained(Duration::from_secs(30)));
+    [&near, &far].iter().for_each(|nodes| nodes.wait_drained());
     assert_eq!(customer.count(), 1);
     let mut in_the_clear = Client::connect(1, &near.smtp(1)).unwrap();
     assert_eq!(in_the_clear.say("MAIL FROM:<a@client.example> REQUIRETLS\r\n").unwrap(), 555);
@@ -118,14 +116,12 @@ fn mail_of_a_strict_listener_never_goes_in_the_clear() {
     };
     send(&format!("127.0.0.1:{strict}"));
     let waits = || String::from_utf8_lossy(&nodes.ask(&["queue", "list"]).stdout).into_owned();
-    wait_for("a reason to wait", Duration::from_secs(20), || waits().contains("TLS is required, but"));
+    wait_for("a reason to wait", || waits().contains("TLS is required, but"));
     send(&nodes.smtp(1));
-    wait_for("what may go in the clear", Duration::from_secs(20), || customer.count() == 1);
-    wait_for("nothing else to wait", Duration::from_secs(20), || nodes.queued() == Some(1));
+    wait_for("what may go in the clear", || customer.count() == 1);
+    wait_for("nothing else to wait", || nodes.queued() == Some(1));
     nodes.route("test.example", &postfix.address());
-    nodes.wait_drained(Duration::from_secs(20));
-    wait_for("Postfix to throw it away", Duration::from_secs(20), || {
-        postfix.maillog().matches("status=sent").count() == 1
-    });
+    nodes.wait_drained();
+    wait_for("Postfix to throw it away", || postfix.maillog().matches("status=sent").count() == 1);
     assert_eq!(customer.count(), 1);
 }

@@ -1,7 +1,6 @@
 //! `route check` and `doctor` say so wherever a host has not accepted their test.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::peers::odd_host::{PIPELINING, good, host};
@@ -10,8 +9,6 @@ use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
 
 use crate::tools::said;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts a host that gives `reply` to each command that starts with `command`, but for the null sender.
 fn host_that_says(command: &'static str, reply: &'static str) -> String {
@@ -80,10 +77,10 @@ fn an_unknown_recipient_hides_no_other_reply() {
         let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
         let sent = client.transact(name, &[&format!("{name}@test.example")], &message(name, 500));
         assert_eq!(sent.outcome, Outcome::Ok);
-        nodes.wait_drained(PATIENCE);
+        nodes.wait_drained();
     }
     IS_BROKEN.store(true, SeqCst);
-    wait_for("a check that asks for both recipients", PATIENCE, || {
+    wait_for("a check that asks for both recipients", || {
         heard.lock().unwrap().clear();
         nodes.ask(&["route", "check", "test.example"]);
         ["<ann@", "<bob@"].iter().all(|to| heard.lock().unwrap().iter().any(|line| line.contains(to)))

@@ -90,7 +90,7 @@ fn route_set_survives_leader_changes() {
     }
     assert!(transfers.join().unwrap() >= 3, "too few leader changes");
     for (domain, route) in routes {
-        wait_for("the route to be listed", Duration::from_secs(10), || listed(&nodes, &domain) == route);
+        wait_for("the route to be listed", || listed(&nodes, &domain) == route);
     }
 }
 
@@ -202,7 +202,7 @@ fn logins_and_held_routes_get_a_note(nodes: &Nodes) {
     assert!(nodes.insist(&["route", "remove", "test.example", "--hold"]).status.success());
     assert_refused(nodes, "test.example --greylist", "needs --to or --mx");
     assert_eq!(listed(nodes, "test.example")["held"], true);
-    assert_noted(nodes, "test.example --to 127.0.0.1:1", "a held route keeps no options");
+    assert_noted(nodes, "test.example --to 127.0.0.1:1", "a held route keeps only its TLS policy");
 }
 
 fn names_may_be_typed_in_any_form(nodes: &Nodes) {

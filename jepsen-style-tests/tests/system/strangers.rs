@@ -7,7 +7,7 @@ use jepsen_style_tests::peers::knot::Knot;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::Client;
-use jepsen_style_tests::tools::{free_port, wait_for};
+use jepsen_style_tests::tools::{free_port, wait_for, wait_within};
 
 /// Nodes with a listener each for whom XCLIENT may be said, and where that is.
 fn start(settings: &str, more: &str) -> (Nodes, [String; 3]) {
@@ -94,21 +94,21 @@ fn strangers_come_again_to_any_node() {
     let says =
         |node: usize, client: &str, sender: &str| rcpt(&doors[node - 1], client, sender, "u@test.example");
     let mut strangers = (0..).map(|n| format!("10.{}.{}.1", n / 256, n % 256));
-    wait_for("it to be in force", Duration::from_secs(20), || {
+    wait_for("it to be in force", || {
         (1..=3).all(|node| says(node, &strangers.next().unwrap(), "a@b.example") == 450)
     });
     assert_eq!(says(1, "192.0.2.1", "a@b.example"), 450);
     assert_eq!(rcpt(&doors[0], "192.0.2.1", "a@b.example", "u@open.example"), 250, "its route wants none");
     assert_eq!(says(1, "198.51.100.7", "a@b.example"), 250, "it is exempt");
     assert_eq!(says(2, "192.0.2.1", "a@b.example"), 450, "too early");
-    wait_for("its time", Duration::from_secs(15), || says(2, "192.0.2.1", "a@b.example") == 250);
-    wait_for("all nodes to know its network", Duration::from_secs(20), || {
+    wait_within("its time", Duration::from_secs(15), || says(2, "192.0.2.1", "a@b.example") == 250);
+    wait_for("all nodes to know its network", || {
         (1..=3).all(|node| says(node, "192.0.2.200", &format!("new{node}@b.example")) == 250)
     });
     (1..=3).for_each(|id| nodes.kill(id));
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
-    wait_for("all nodes to know it still", Duration::from_secs(20), || {
+    wait_for("all nodes to know it still", || {
         (1..=3).all(|node| says(node, "192.0.2.3", &format!("newer{node}@b.example")) == 250)
     });
     assert_eq!(says(1, &strangers.next().unwrap(), "a@b.example"), 450);

@@ -12,7 +12,6 @@ use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
 use serde_json::Value;
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const LOCKSTEP: &str = "250 odd.example\r\n";
 
 /// Starts a cluster whose retries and throttling pauses take an hour.
@@ -53,7 +52,7 @@ fn a_throttling_host_is_paused_until_queue_retry() {
         let term = nodes.term();
         send(&nodes, 20, "s#", "r#");
         let reason = format!("is throttling with {}", &reply[..3]);
-        wait_for("the pause in `queue show`", PATIENCE, || {
+        wait_for("the pause in `queue show`", || {
             let listed = String::from_utf8(nodes.ask(&["queue", "list", "--json"]).stdout).unwrap();
             let Some(Ok(last)) = listed.lines().last().map(serde_json::from_str::<Value>) else {
                 return false;
@@ -68,7 +67,7 @@ fn a_throttling_host_is_paused_until_queue_retry() {
         let asked = heard.lock().unwrap().iter().filter(|line| line.contains(" MAIL")).count();
         assert!(asked <= 7 || nodes.term() > term, "{asked} transactions after {reply}");
         throttles.store(false, SeqCst);
-        wait_for("the end of the pause", PATIENCE, || {
+        wait_for("the end of the pause", || {
             nodes.ask(&["queue", "retry", "--all"]);
             nodes.queued() == Some(0)
         });
@@ -93,9 +92,9 @@ fn refusals_of_some_mail_and_outages_pause_no_other_mail() {
         let domain = format!("case{n}.example");
         nodes.route(&domain, &address);
         send(&nodes, 6, from, &format!("{to}@{domain}"));
-        wait_for(reply, PATIENCE, || logged(&nodes, &domain, "status=deferred") >= 3);
+        wait_for(reply, || logged(&nodes, &domain, "status=deferred") >= 3);
         send(&nodes, 3, "other#", &format!("good#@{domain}"));
-        wait_for(reply, PATIENCE, || logged(&nodes, &domain, "status=sent") >= 3);
+        wait_for(reply, || logged(&nodes, &domain, "status=sent") >= 3);
     }
 }
 
@@ -110,7 +109,7 @@ fn a_pause_ends_by_itself() {
     nodes.set_route("test.example", &["--max-connections", "1"]);
     let term = nodes.term();
     send(&nodes, 10, "s", "r");
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     let pauses = ["paused for 1 s", "paused for 2 s"].map(|text| logged(&nodes, "", text));
     assert!(pauses == [1, 1] || nodes.term() > term, "{}", log(&nodes));
 }
@@ -133,7 +132,7 @@ fn a_route_limits_connections_messages_and_rate() {
     nodes.set_route("test.example", &["--max-connections", "2", "--max-messages-per-connection", "3"]);
     let term = nodes.term();
     send(&nodes, 20, "s#", "r#");
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     let mut by_connection = BTreeMap::<String, usize>::new();
     for connection in heard.lock().unwrap().iter().filter_map(|line| line.strip_suffix(" .")) {
         *by_connection.entry(connection.into()).or_default() += 1;
@@ -145,7 +144,7 @@ fn a_route_limits_connections_messages_and_rate() {
         nodes.set_route("test.example", &["--replace", "--to", &address, "--max-rate", rate]);
         let began = Instant::now();
         send(&nodes, count, "s#", "r#");
-        nodes.wait_drained(PATIENCE);
+        nodes.wait_drained();
         assert!(began.elapsed().as_millis() >= least_ms || nodes.term() > term, "{rate}");
     }
 }

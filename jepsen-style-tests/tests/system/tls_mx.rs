@@ -3,7 +3,6 @@
 //! certificate and one without TLS, the policy's host is OpenSSL.
 
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::machines::network;
@@ -56,7 +55,7 @@ fn log(nodes: &Nodes) -> String {
 fn wait_deferred(nodes: &Nodes, domain: &str, reason: &str) {
     let mut last = String::new();
     let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        wait_for("the reason", Duration::from_secs(30), || {
+        wait_for("the reason", || {
             let output = nodes.ask(&["queue", "list", "--json", "--to-domain", domain]);
             last = String::from_utf8_lossy(&output.stdout).into_owned();
             last.contains(reason)
@@ -69,7 +68,7 @@ fn wait_deferred(nodes: &Nodes, domain: &str, reason: &str) {
 fn wait_sent(nodes: &Nodes, domain: &str, host: &str, word: Option<&str>) {
     let mut all = String::new();
     let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        wait_for("the message to go", Duration::from_secs(30), || {
+        wait_for("the message to go", || {
             all = log(nodes);
             all.lines().any(|line| line.contains(&format!("to=<r@{domain}>")) && line.contains("status=sent"))
         });
@@ -117,9 +116,7 @@ fn policy_host(nodes: &Nodes, policy: &str) -> Option<PolicyHost> {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    wait_for("the policy's host", Duration::from_secs(10), || {
-        std::net::TcpStream::connect("127.0.0.3:443").is_ok()
-    });
+    wait_for("the policy's host", || std::net::TcpStream::connect("127.0.0.3:443").is_ok());
     Some(PolicyHost(child))
 }
 
@@ -275,7 +272,7 @@ fn dane_is_used_wherever_it_is_published() {
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
     let waived = b"Subject: waived\r\nTLS-Required: No\r\n\r\ntext\r\n";
     assert_eq!(client.transact("waived", &["waived@m-clear.signed.test"], waived).outcome, Outcome::Ok);
-    wait_for("it to go in the clear", Duration::from_secs(20), || in_the_clear.count() == 3);
+    wait_for("it to go in the clear", || in_the_clear.count() == 3);
 }
 
 /// RFC 7672 §2.1.1: who does not hear whether there are TLSA records may not go without, and those of a host count however little is heard of one
@@ -446,22 +443,18 @@ fn an_mta_sts_policy_is_enforced() {
     drop(host);
     send(&nodes, &["m-good.plain.test"]);
     wait_deferred(&nodes, "m-bad.plain.test", "invalid peer certificate");
-    wait_for("both to go", Duration::from_secs(20), || {
-        log(&nodes).matches("to=<r@m-good.plain.test>").count() >= 2
-    });
+    wait_for("both to go", || log(&nodes).matches("to=<r@m-good.plain.test>").count() >= 2);
     // Also by who has never fetched it: the next leader.
     let leader = nodes.wait_leader();
     let next = leader % 3 + 1;
     let output = nodes.insist(&["cluster", "transfer", "--to", &next.to_string()]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     send(&nodes, &["m-good.plain.test", "m-bad.plain.test"]);
-    wait_for("it to go once more", Duration::from_secs(20), || {
-        log(&nodes).matches("to=<r@m-good.plain.test>").count() >= 3
-    });
+    wait_for("it to go once more", || log(&nodes).matches("to=<r@m-good.plain.test>").count() >= 3);
     // Nor has the third one, if that leads by then.
     let of = |id| nodes.maillog(id).matches("to=<r@m-bad.plain.test>").count();
     let told = || (1..=3).filter(|id| *id != leader).map(of).sum::<usize>();
-    wait_for("the next leader to try the others", Duration::from_secs(20), || told() >= 2);
+    wait_for("the next leader to try the others", || told() >= 2);
     let all = log(&nodes);
     let bad = all.lines().filter(|line| line.contains("to=<r@m-bad.plain.test>"));
     assert!(
@@ -507,9 +500,7 @@ fn policies(pki: &std::path::Path) -> PolicyHost {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    wait_for("the policies' host", Duration::from_secs(10), || {
-        std::net::TcpStream::connect("127.0.0.4:443").is_ok()
-    });
+    wait_for("the policies' host", || std::net::TcpStream::connect("127.0.0.4:443").is_ok());
     PolicyHost(host)
 }
 
@@ -637,7 +628,7 @@ fn domains_hear_what_came_of_tls() {
         "m-listed.plain.test",
     ];
     let mut reports = String::new();
-    wait_for("all reports", Duration::from_secs(40), || {
+    wait_for("all reports", || {
         reports = std::fs::read_to_string(&kept).unwrap_or_default();
         let is_there = |domain: &&str| reports.contains(&format!(".{domain}@"));
         reported.iter().all(is_there)
@@ -665,7 +656,7 @@ fn domains_hear_what_came_of_tls() {
         assert_eq!(policy["failure-details"][0]["result-type"], failure, "{domain}: {reports}");
     }
     assert!(!reports.contains("m-none"), "it did not ask");
-    wait_for("the log to tell of all", Duration::from_secs(10), || {
+    wait_for("the log to tell of all", || {
         (1..=3).map(|id| nodes.stderr(id).matches("told what came of TLS").count()).sum::<usize>()
             >= reported.len()
     });

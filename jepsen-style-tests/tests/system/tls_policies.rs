@@ -1,8 +1,6 @@
 //! A TLS policy that is not met defers with its reason and never downgrades; one that is met is. DNS is Knot, the customer is
 //! Postfix with a certificate of nobody's and TLS 1.2.
 
-use std::time::Duration;
-
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::peers::knot::{Knot, key_digest};
 use jepsen_style_tests::peers::postfix::Postfix;
@@ -15,7 +13,7 @@ use jepsen_style_tests::tools::{free_port, wait_for};
 fn wait_deferred(nodes: &Nodes, reason: &str) {
     let mut last = String::new();
     let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        wait_for("the reason", Duration::from_secs(20), || {
+        wait_for("the reason", || {
             last = String::from_utf8_lossy(&nodes.ask(&["queue", "list"]).stdout).into_owned();
             last.contains(reason)
         });
@@ -152,22 +150,22 @@ fn a_tls_policy_is_met_or_mail_waits() {
         route(&at(host), policy);
         check("mail for test.example would go now", 0);
         send();
-        nodes.wait_drained(Duration::from_secs(20));
+        nodes.wait_drained();
         let line = format!("{trust} TLS connection established to {host}.test");
         assert!((1..=3).any(|id| nodes.maillog(id).contains(&line)), "{policy:?} {host}");
         // It is asked for the name at which its TLSA records are (RFC 7672 §8.1).
         let base = if host == "alias.signed" { "good.signed" } else { host };
-        wait_for(base, Duration::from_secs(10), || asked_for(&postfix) == format!("{base}.test"));
+        wait_for(base, || asked_for(&postfix) == format!("{base}.test"));
     }
     assert!((1..=3).all(|id| !nodes.maillog(id).contains("No TLS connection to good.signed")));
     let sent = || postfix.maillog().matches("status=sent").count();
     // Whoever wants none gets none, offered or not.
     route(&at("good.signed"), &["--tls", "none"]);
-    wait_for("Postfix to have told of all", Duration::from_secs(20), || sent() >= 6);
+    wait_for("Postfix to have told of all", || sent() >= 6);
     let before = sessions(&postfix);
     send();
-    nodes.wait_drained(Duration::from_secs(20));
+    nodes.wait_drained();
     assert_eq!(sessions(&postfix), before);
-    wait_for("Postfix to throw them away", Duration::from_secs(20), || sent() >= 7);
+    wait_for("Postfix to throw them away", || sent() >= 7);
     assert_eq!(sent(), 7);
 }

@@ -1,7 +1,6 @@
 //! Commands understand what operators type and paste, and refuse what means nothing.
 
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
@@ -73,7 +72,7 @@ fn exported_and_pasted_mailboxes_get_their_mail() {
     printed(load.stdin(std::fs::File::open(file).unwrap()).output().unwrap());
     printed(nodes.insist(&["mailbox", "add", "\u{2060}sales@test.example\u{a0}"]));
     assert_refused(nodes.ask(&["mailbox", "add", "sup\u{ad}port@test.example"]), "U+00AD SOFT HYPHEN");
-    wait_for("the list to be in force", Duration::from_secs(20), || {
+    wait_for("the list to be in force", || {
         let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
         client.insist("MAIL FROM:<>\r\n").unwrap();
         let reply = |name| client.say(&format!("RCPT TO:<{name}@test.example>\r\n")).unwrap();

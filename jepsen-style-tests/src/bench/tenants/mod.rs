@@ -20,13 +20,13 @@ use super::meter::{cpu_seconds, figure, hardware, median, peak_mib, wait_idle};
 use super::turns::with_default_storage;
 use crate::checkers::history::Outcome;
 use crate::fleet::{Fleet, Setup};
-use crate::panel::{PATIENCE, Panel};
+use crate::panel::Panel;
 use crate::peers::tls_server::with_port;
 use crate::run::log_store::LogStore;
 use crate::run::nodes::Nodes;
 use crate::run::replacement::{lose_disk, replace_within};
 use crate::run::sender::{Client, message};
-use crate::tools::{faketime, free_port, wait_for};
+use crate::tools::{PATIENCE, faketime, free_port, wait_within};
 
 /// An idle leader is watched for this time, and longer for each customer, because its passes become rarer.
 const IDLE: Duration = Duration::from_secs(10);
@@ -121,7 +121,7 @@ fn directories(panel: &Panel, customers: &[Customer]) -> Figures {
     let begin =
         |path: &String| drop(panel.api().post(&format!("{path}/sync?wait=0"), Value::Null).assert_ok());
     let finish = |path: &String| {
-        wait_for("a run's end", 10 * PATIENCE, || panel.api().get(path).json()["running"] == false);
+        wait_within("a run's end", 10 * PATIENCE, || panel.api().get(path).json()["running"] == false);
     };
     let healthy = customers.iter().find(|it| it.number == SYNCED).and_then(|it| it.directory.as_ref());
     let timed = || healthy.map_or(f64::NAN, |path| seconds(|| begin(path)) + seconds(|| finish(path)));
@@ -142,7 +142,7 @@ fn directories(panel: &Panel, customers: &[Customer]) -> Figures {
 fn restart(nodes: &mut Nodes) {
     nodes.kill_all();
     (1..=3).for_each(|id| nodes.start(id));
-    wait_for("the start", LONG, || nodes.status().is_some_and(|it| it["stale"] == false));
+    wait_within("the start", LONG, || nodes.status().is_some_and(|it| it["stale"] == false));
     nodes.wait_healthy();
 }
 
@@ -157,7 +157,7 @@ fn restore_older(panel: &mut Panel, customers: &[Customer], days: u64) -> Result
     restart(&mut panel.nodes);
     panel.nodes.wait_level(level);
     let began = Instant::now();
-    let restored = panel.nodes.insist(&["restore", &file, "--yes"]);
+    let restored = panel.nodes.insist(&["restore", &file, "--yes", "--unencrypted"]);
     if !restored.status.success() {
         return Err(String::from_utf8_lossy(&restored.stderr).into());
     }
@@ -184,11 +184,11 @@ fn digests(panel: &mut Panel, customers: &[Customer]) -> Result<Figures, String>
     restart(&mut panel.nodes);
     let began = Instant::now();
     let order = format!("{}/filter/digests", customers[0].domain_path());
-    wait_for("the first digest", LONG, || panel.server.count() > 0);
+    wait_within("the first digest", LONG, || panel.server.count() > 0);
     let answer = seconds(|| drop(panel.api().post(&order, Value::Null).assert_ok()));
     let all = customers.iter().map(|it| it.people().div_ceil(2)).sum::<u64>();
     let mut count = 0;
-    wait_for("the digests", LONG, || {
+    wait_within("the digests", LONG, || {
         count += panel.server.drain().len() as u64;
         count >= all
     });
@@ -201,7 +201,7 @@ fn digests(panel: &mut Panel, customers: &[Customer]) -> Result<Figures, String>
 fn seconds_to_250(address: &str) -> f64 {
     let send =
         |mut client: Client| client.transact("probe", &["r"], &message("probe", 500)).outcome == Outcome::Ok;
-    seconds(|| wait_for("a 250", 5 * PATIENCE, || Client::connect(0, address).is_ok_and(send)))
+    seconds(|| wait_within("a 250", 5 * PATIENCE, || Client::connect(0, address).is_ok_and(send)))
 }
 
 fn upkeep(panel: &mut Panel, customers: u64) -> Figures {
@@ -235,7 +235,7 @@ fn log_store(nodes: &Nodes, last: &Customer) -> Result<Figures, String> {
     let began = Instant::now();
     let mut slowest = 0.0_f64;
     store.start();
-    wait_for("the old activity", 6 * LONG, || {
+    wait_within("the old activity", 6 * LONG, || {
         std::thread::sleep(Duration::from_secs(5));
         slowest = slowest.max(seconds_to_250(&nodes.smtp(1)));
         let status = serde_json::from_slice::<Value>(&nodes.ask(&["logs", "status", "--json"]).stdout);
@@ -255,7 +255,7 @@ fn log_store(nodes: &Nodes, last: &Customer) -> Result<Figures, String> {
         ("The store's inodes", store.shell("find store | wc -l").trim().parse().unwrap_or(f64::NAN)),
     ];
     store.kill();
-    wait_for("its removal", 10 * PATIENCE, || nodes.ask(&["logs", "forget", "vault"]).status.success());
+    wait_within("its removal", 10 * PATIENCE, || nodes.ask(&["logs", "forget", "vault"]).status.success());
     Ok(figures)
 }
 
@@ -274,7 +274,7 @@ fn growth(nodes: Nodes) -> Result<Figures, String> {
     let added = seconds(|| {
         // The new cluster has no panel, and so its node files differ.
         fleet.run("old", "fleet add new --force");
-        wait_for("the settings", LONG, || fleet.status("new", "new")["settings"] == "current");
+        wait_within("the settings", LONG, || fleet.status("new", "new")["settings"] == "current");
     });
     let added_mib = memory(&fleet);
     let nodes = fleet.nodes_mut("old");

@@ -11,7 +11,7 @@ use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{programs, secret, signal, wait_for};
 
 use super::Dkimpy;
-use crate::common::tools::{NOWHERE, TIMEOUT, assert_fails, run, said};
+use crate::common::tools::{NOWHERE, assert_fails, run, said};
 
 const WRAPPING_KEY: &str = "\n[authentication]\nkey_file = \"wrap.key\"\n";
 const ANN: &str = "ann@example.org";
@@ -35,7 +35,7 @@ fn start(dns: &ZoneServer, server: &Customer, smtp: fn(u64) -> &'static str) -> 
 /// Sends `message` to our own domain through node `id`, and returns it as it arrives.
 fn relayed(nodes: &Nodes, id: u64, server: &Customer, message: &str) -> String {
     Submitter(Client::connect(id, &nodes.smtp(id)).unwrap()).send(ANN, "bo@example.org", message).unwrap();
-    wait_for("the message", TIMEOUT, || server.count() > 0);
+    wait_for("the message", || server.count() > 0);
     String::from_utf8(server.drain().remove(0).1.octets).unwrap()
 }
 
@@ -62,7 +62,7 @@ fn only_the_mail_of_clients_that_may_relay_is_signed_and_never_leaves_unsigned()
     dns.set(&record.0, "TXT", &[&record.1]);
     for id in 1..=3 {
         let show = ["dkim", "show", "--domain", "example.org", "--config", &nodes.config(id)];
-        wait_for("the key", TIMEOUT, || said(&holdfast(&show)).contains("is signed"));
+        wait_for("the key", || said(&holdfast(&show)).contains("is signed"));
     }
 
     let large = letter(ANN) + &"A line of a large message.\r\n".repeat(30_000);
@@ -79,15 +79,15 @@ fn only_the_mail_of_clients_that_may_relay_is_signed_and_never_leaves_unsigned()
 
     let status = || nodes.ask(&["status", "--check"]);
     dns.set(&record.0, "TXT", &["v=DKIM1; p="]);
-    wait_for("a problem", TIMEOUT, || !status().status.success());
+    wait_for("a problem", || !status().status.success());
     assert_fails(&status(), "DNS lacks the record mail._domainkey.example.org");
     dns.set(&record.0, "TXT", &[&record.1]);
-    wait_for("its end", TIMEOUT, || status().status.success());
+    wait_for("its end", || status().status.success());
 
     let file = fs::read_to_string(nodes.config(2)).unwrap();
     fs::write(nodes.config(2), file.replace(WRAPPING_KEY, "")).unwrap();
     assert!(signal("HUP", nodes.pid(2).unwrap()));
-    wait_for("a problem", TIMEOUT, || run(&nodes, "status").contains("PROBLEM: node 2: it defers mail"));
+    wait_for("a problem", || run(&nodes, "status").contains("PROBLEM: node 2: it defers mail"));
     let mut client = Client::connect(2, &nodes.smtp(2)).unwrap();
     for line in ["MAIL FROM:<ann@example.org>\r\n", "RCPT TO:<bo@example.org>\r\n", "DATA\r\n"] {
         assert!(client.say(line).unwrap() < 400);
@@ -121,7 +121,7 @@ fn clients_lose_bcc_and_only_submission_reports_a_delay() {
         }
     }
     // Notices are made in the order of arrival, and the author's message came last.
-    wait_for("the notice", TIMEOUT, || server.count() > 0 && nodes.queued() == Some(4));
+    wait_for("the notice", || server.count() > 0 && nodes.queued() == Some(4));
     let [notice] = &server.taken()[..] else { panic!("others were told too") };
     assert!(
         notice.recipient == "author" && String::from_utf8_lossy(&notice.octets).contains("Action: delayed")
@@ -150,10 +150,10 @@ fn kept_submitted_mail_reports_its_delay_and_its_domain_keeps_its_key() {
         fs::write(nodes.config(id), text.replace("[queue]\n", "[queue]\ndelay_notice = \"1s\"\n")).unwrap();
         nodes.start(id);
     }
-    wait_for("the notice", TIMEOUT, || server.count() > 0);
+    wait_for("the notice", || server.count() > 0);
     assert!(String::from_utf8_lossy(&server.taken()[0].octets).contains("Action: delayed"));
     // The key still signs, but this name server lacks its record.
-    wait_for("the look at DNS", TIMEOUT, || {
+    wait_for("the look at DNS", || {
         run(&nodes, "dkim show").contains("Mail from example.org gets a signature")
     });
     assert!(run(&nodes, "trace kim@down.example").contains("signed=hf"));

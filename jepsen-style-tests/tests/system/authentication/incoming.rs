@@ -1,6 +1,6 @@
 //! Incoming mail is checked, its results stand in one field, and a domain may refuse by them.
 
-use jepsen_style_tests::panel::{PATIENCE, Panel, Tenant};
+use jepsen_style_tests::panel::{Panel, Tenant};
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
@@ -77,29 +77,28 @@ fn p7_results_stand_in_one_field_and_forged_ones_are_renamed() {
 
     let line = "sender checked, spf=fail, dkim=none, dmarc=fail, author=<bank.example>";
     assert!(panel.nodes.maillog(1).contains(line));
-    wait_for("the trace", PATIENCE, || said(&panel, "trace forged@acme.example").contains(line));
+    wait_for("the trace", || said(&panel, "trace forged@acme.example").contains(line));
 
     let endless = format!("{}{FORGED}\r\nText\r\n", "X-Filler: 0123456789abcdefghij\r\n".repeat(9_000));
     for chunked in [false, true] {
         assert_eq!(send(&panel, "<>", "endless@acme.example", endless.as_bytes(), chunked), 552);
     }
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
 }
 
 #[test]
-fn p7_without_the_section_nothing_is_checked_or_renamed() {
+fn p7_without_the_checks_nothing_is_looked_up_or_renamed_until_a_domain_asks() {
     let panel = Panel::start();
     let acme = panel.customer("Acme", "acme.example");
     panel.nodes.route("acme.example", panel.server.address());
-    set(&panel, &acme, json!({ "dmarc": "follow" }));
     panel.dns.set("_dmarc.bank.example", "TXT", &["v=DMARC1; p=reject"]);
     let forged = format!("{FORGED}{}", mail("bank.example"));
     assert_eq!(send(&panel, "<ann@bank.example>", "ann@acme.example", forged.as_bytes(), false), 250);
     let taken = arrived(&panel, "ann");
     assert!(taken.starts_with("Received: ") && taken.ends_with(&forged), "{taken}");
     assert!(!panel.dns.questions().iter().any(|name| name.contains("bank.example")));
-    let settings = panel.administrator(&acme).browser.open(&format!("{}/settings", acme.domain_path));
-    assert!(!settings.form("Save").has("dmarc"), "nobody is offered a choice that has no effect");
+    set(&panel, &acme, json!({ "dmarc": "follow" }));
+    assert_eq!(send(&panel, "<ann@bank.example>", "ann@acme.example", forged.as_bytes(), false), 550);
 }
 
 #[test]
@@ -142,7 +141,7 @@ fn a_domain_refuses_by_dmarc_and_requires_tls_if_it_wants() {
     let mut client = Client::connect_encrypted(1, &panel.nodes.smtp(1)).unwrap();
     client.transact("encrypted", &["encrypted@acme.example"], mail("bank.example").as_bytes());
     assert_eq!(results(&arrived(&panel, "encrypted")), "");
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert!(panel.mails("forged").is_empty() && panel.mails("later").is_empty());
 }
 

@@ -1,6 +1,6 @@
 //! Notices, invitations and login links are signed, and the tools say when they are not.
 
-use jepsen_style_tests::panel::{PATIENCE, Panel, Request};
+use jepsen_style_tests::panel::{Panel, Request};
 use jepsen_style_tests::tools::{files_contain, secret, wait_for};
 use serde_json::{Value, json};
 
@@ -15,12 +15,12 @@ pub(crate) fn keys(panel: &Panel, command: &str) -> Vec<Value> {
 pub(crate) fn publish(panel: &Panel, key: &Value, state: &str) -> (String, String) {
     let [name, value] = ["name", "value"].map(|field| key[field].as_str().unwrap().to_string());
     panel.dns.set(&name, "TXT", &[&value]);
-    wait_for("the key's record to be found", PATIENCE, || said(panel, "dkim show").contains(state));
+    wait_for("the key's record to be found", || said(panel, "dkim show").contains(state));
     (name, value)
 }
 
 fn wait_unsigned(panel: &Panel, nodes: usize, why: &str) {
-    wait_for(&format!("{nodes} nodes to say: {why}"), PATIENCE, || {
+    wait_for(&format!("{nodes} nodes to say: {why}"), || {
         let status = said(panel, "status");
         status.matches("own mail leaves unsigned").count() == nodes && (nodes == 0 || status.contains(why))
     });
@@ -91,7 +91,7 @@ fn each_kind_of_our_own_mail_is_signed_once_dns_has_the_key() {
     let successor = publish(&panel, &keys(&panel, "new")[1], "it signs from");
     let revoked = keys(&panel, &format!("revoke {}", key["selector"].as_str().unwrap()));
     assert_eq!(revoked[0]["state"], "revoked");
-    wait_for("the successor", PATIENCE, || keys(&panel, "show")[1]["state"] == "active");
+    wait_for("the successor", || keys(&panel, "show")[1]["state"] == "active");
     panel.customer("Late", "late.example");
     assert!(dkimpy.accepts(&successor, arrived(&panel, "admin.late.example").as_bytes()));
     assert!(said(&panel, "audit").contains("dkim revoke hf"));
@@ -107,7 +107,7 @@ fn an_invitation_that_bounces_shows_as_undeliverable() {
         let id = panel.invite(&acme.path, name, "customer_admin", &[]).string("/person/id");
         format!("{}/people/{id}", acme.path)
     });
-    wait_for("the bounce", PATIENCE, || panel.api().get(&bad).json()["undeliverable"] == true);
+    wait_for("the bounce", || panel.api().get(&bad).json()["undeliverable"] == true);
     panel.wait_mail("ann", 0);
     assert_eq!(panel.api().get(&good).json()["undeliverable"], false);
     let people = panel.administrator(&acme).browser.open(&format!("{}/people", acme.path));

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use jepsen_style_tests::machines::network;
-use jepsen_style_tests::panel::{PATIENCE, Panel, Tenant};
+use jepsen_style_tests::panel::{Panel, Tenant};
 use jepsen_style_tests::peers::dovecot::Dovecot;
 use jepsen_style_tests::peers::exim::Exim;
 use jepsen_style_tests::peers::postfix::Postfix;
@@ -90,7 +90,7 @@ fn each_answer_of_the_server_gets_its_reply_and_mail_waits_while_it_is_down() {
         .nodes
         .metrics(1)
         .inspect(|it| assert_has(it, &["callouts_total{answer=\"unknown\"} 2\n", "\"unverified\"} 3\n"]));
-    wait_for("the log", PATIENCE, || {
+    wait_for("the log", || {
         panel
             .api()
             .get(&format!("{}/logs?q=busy@acme.example", acme.path))

@@ -3,11 +3,11 @@
 use std::io::Read;
 
 use jepsen_style_tests::fleet::{Fleet, polled};
-use jepsen_style_tests::panel::{DIRECTORIES_LEVEL, PATIENCE, Panel};
+use jepsen_style_tests::panel::{DIRECTORIES_LEVEL, Panel};
 use jepsen_style_tests::peers::odd_directory::OddDirectory;
 use jepsen_style_tests::peers::odd_issuer::OddIssuer;
 use jepsen_style_tests::peers::tls_server::with_port;
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{PATIENCE, wait_for};
 use serde_json::{Value, json};
 
 use super::sso::{pass, set_up};
@@ -27,7 +27,7 @@ fn furnish(panel: &Panel, server: &OddDirectory, issuer: &OddIssuer) -> String {
     let binds = server.binds();
     server.set_script(|_, stream| stream.read_exact(&mut [0]));
     panel.api().post(&format!("{path}/sync?wait=0"), Value::Null).assert_ok();
-    wait_for("the run", PATIENCE, || server.binds() > binds);
+    wait_for("the run", || server.binds() > binds);
     server.set(people(0..21));
     login
 }
@@ -42,7 +42,7 @@ fn p1_a_run_outlives_its_leader_and_the_settings_outlive_all_disks() {
     panel.nodes.kill(leader);
     panel.nodes.start(leader);
     panel.nodes.wait_healthy();
-    wait_for("the repeated run", PATIENCE, || reply(&panel, "p20@alias.example") == 250);
+    wait_for("the repeated run", || reply(&panel, "p20@alias.example") == 250);
     let file = panel.nodes.dir().join("all.backup").display().to_string();
     said(&panel, &format!("backup {file}"));
     panel.nodes.kill_all();
@@ -55,7 +55,7 @@ fn p1_a_run_outlives_its_leader_and_the_settings_outlive_all_disks() {
     panel.nodes.wait_level(DIRECTORIES_LEVEL);
     said(&panel, &format!("restore {file} --yes"));
     said(&panel, "restore --finish");
-    wait_for("the next run", PATIENCE, || reply(&panel, "p21@alias.example") == 250);
+    wait_for("the next run", || reply(&panel, "p21@alias.example") == 250);
     assert_eq!(reply(&panel, "p22@alias.example"), 550);
     pass(&issuer, &panel.browser(), &login, "ann").assert_text("ann@people.example");
 }

@@ -9,7 +9,7 @@ mod real_servers;
 mod runs;
 mod sso;
 
-use jepsen_style_tests::panel::{DIRECTORIES_LEVEL, PATIENCE, Panel, Tenant};
+use jepsen_style_tests::panel::{DIRECTORIES_LEVEL, Panel, Tenant};
 use jepsen_style_tests::peers::odd_directory::OddDirectory;
 use jepsen_style_tests::peers::tls_server::with_port;
 use jepsen_style_tests::run::sender::Client;
@@ -81,7 +81,7 @@ fn list(panel: &Panel, tenant: &Tenant) -> (u64, String) {
 fn reply(panel: &Panel, to: &str) -> u16 {
     let mut code = 0;
     let domain = if to.contains('@') { "" } else { "@acme.example" };
-    wait_for("a node that is sure of its settings", PATIENCE, || {
+    wait_for("a node that is sure of its settings", || {
         let mut client = Client::connect(1, &panel.nodes.smtp(1)).unwrap();
         client.insist("MAIL FROM:<sender@far.example>\r\n").unwrap();
         code = client.say(&format!("RCPT TO:<{to}{domain}>\r\n")).unwrap();

@@ -1,6 +1,5 @@
 //! What a run changes: previews, confirmations, second readings, edits by hand, and the schedule.
 
-use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::peers::odd_directory::{OddDirectory, PASSWORD};
 use jepsen_style_tests::run::nodes::holdfast;
 use jepsen_style_tests::tools::{faketime, wait_for};
@@ -36,7 +35,7 @@ fn the_first_run_is_a_preview_and_edits_by_hand_outlast_later_ones() {
         .fold(form, |form, (name, value)| form.set(name, value.as_str().unwrap()));
     let path = browser.submit(form).assert_ok().path;
     let settled = || {
-        wait_for("the run", PATIENCE, || api.get(&path).json()["running"] == false);
+        wait_for("the run", || api.get(&path).json()["running"] == false);
         browser.open(&path)
     };
     let preview = settled()
@@ -105,7 +104,7 @@ fn p5_a_fifth_of_the_list_goes_only_as_a_person_has_seen_it() {
     sync(&panel, &path, "force=true", "needs_attention");
     assert_eq!(list(&panel, &acme).0, 21, "these are other removals than were shown");
     browser.submit(browser.open(&mail.link()).form("Confirm").set("force", "on")).assert_ok();
-    wait_for("the removals", PATIENCE, || list(&panel, &acme).0 == 8);
+    wait_for("the removals", || list(&panel, &acme).0 == 8);
     assert_eq!((reply(&panel, "p0"), panel.mails(&acme.administrator).len()), (550, 2));
 }
 
@@ -114,16 +113,15 @@ fn the_schedule_removes_only_what_two_readings_lack_and_shows_a_late_run() {
     let Some(library) = faketime() else { return };
     let (mut panel, acme, server, path) = start_synced();
     restart_with_clocks(&mut panel, library);
-    let wait_state =
-        |state: &str| wait_for(state, PATIENCE, || panel.api().get(&path).json()["state"] == state);
+    let wait_state = |state: &str| wait_for(state, || panel.api().get(&path).json()["state"] == state);
     server.set(people(2..21));
     set_clocks(&panel, 2);
-    wait_for("the addition", PATIENCE, || list(&panel, &acme).0 == 21);
+    wait_for("the addition", || list(&panel, &acme).0 == 21);
     wait_state("overdue");
     panel.nodes.metrics(1).inspect(|it| assert_has(it, &["holdfast_directories_overdue 1\n"]));
     server.set(people((1..21).filter(|n| *n != 2)));
     set_clocks(&panel, 3);
-    wait_for("the second reading", 2 * PATIENCE, || list(&panel, &acme).0 == 20);
+    wait_for("the second reading", || list(&panel, &acme).0 == 20);
     wait_state("ok");
     assert_eq!(["p0", "p1", "p2"].map(|to| reply(&panel, to)), [550, 250, 250]);
     let result: Value = panel.api().get(&path).json()["lists"][0].take();

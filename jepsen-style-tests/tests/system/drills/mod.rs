@@ -12,7 +12,7 @@ use jepsen_style_tests::machines::links::Links;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, program, secret, signal, wait_for};
+use jepsen_style_tests::tools::{files_contain, program, secret, signal, wait_for, wait_within};
 use serde_json::Value;
 
 use crate::log_store::{answer, evidence_of_service};
@@ -20,7 +20,6 @@ use crate::log_store::{answer, evidence_of_service};
 mod half_working;
 mod verdicts;
 
-const PATIENCE: Duration = Duration::from_secs(120);
 /// The promise of the dead man's switch.
 const HEALS_WITHIN: Duration = Duration::from_secs(10);
 /// The operator's machine, for [`Links::cut`].
@@ -46,7 +45,7 @@ fn cluster(edit: fn(String) -> String) -> Option<(Hosts, Nodes)> {
 
 fn wait_whole(nodes: &Nodes) {
     nodes.wait_accepting();
-    wait_for("all nodes to take mail", PATIENCE, || {
+    wait_for("all nodes to take mail", || {
         let status = nodes.status().unwrap_or_default();
         (0..3).all(|n| status["nodes"][n]["accepting"] == true)
     });
@@ -94,7 +93,7 @@ impl Drill {
     }
 
     fn wait_for(&mut self, text: &str) {
-        wait_for(text, PATIENCE, || self.has_ended() || self.said().contains(text));
+        wait_for(text, || self.has_ended() || self.said().contains(text));
         assert!(self.said().contains(text), "no `{text}`");
     }
 
@@ -107,7 +106,7 @@ impl Drill {
     }
 
     fn finish(&mut self, status: i32) -> Value {
-        wait_for("the drill to end", PATIENCE, || self.has_ended());
+        wait_for("the drill to end", || self.has_ended());
         let printed = fs::read(self.log.with_extension("out")).unwrap_or_default();
         let result: Value = serde_json::from_slice(&printed).unwrap_or_default();
         assert_eq!(
@@ -195,10 +194,10 @@ fn run_beside_a_customer(cases: &[(&str, &str, usize, bool)]) {
         assert_eq!(not_shown(&result), ["customer_mail", "all_routes"]);
         assert_eq!(count_logged(&nodes, "serving node="), started + starts, "{name}");
         assert!(!changes_leader || nodes.term() > term, "{name}");
-        wait_for("the drill's route to go", PATIENCE, || routes(&nodes) == routes_before);
+        wait_for("the drill's route to go", || routes(&nodes) == routes_before);
     }
     customer.set_down(false);
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     assert_eq!(customer.count(), cases.len());
     judge(&history, &customer.taken()).assert_good();
 }
@@ -269,25 +268,25 @@ fn an_interrupted_drill_heals_and_leaves_nothing() {
             "clean" => assert_eq!(Drill::start(&nodes, "clean").finish(0)["drills"], 1),
             signal => drill.signal(signal),
         }
-        wait_for("the fault to heal", HEALS_WITHIN, has_healed);
+        wait_within("the fault to heal", HEALS_WITHIN, has_healed);
         if how != "KILL" {
             drill.wait_for("STOP");
             hosts.mend().unwrap();
             assert_eq!(with_verdict(&drill.finish(3), "kept"), [""; 0]);
         }
         wait_whole(&nodes);
-        wait_for("a green status", PATIENCE, || nodes.ask(&["status", "--check"]).status.success());
-        wait_for("the drill's route to go", PATIENCE, || routes(&nodes).is_empty());
-        nodes.wait_drained(PATIENCE);
+        wait_for("a green status", || nodes.ask(&["status", "--check"]).status.success());
+        wait_for("the drill's route to go", || routes(&nodes).is_empty());
+        nodes.wait_drained();
     }
     // Abandoned mail is removed, and never follows the default route.
     let customer = Customer::start_at(&format!("{}:0", Hosts::OUTSIDE));
     nodes.route("*", customer.address());
     let mut drill = Drill::start(&nodes, "customer-outage --for 10m");
     drill.wait_for("FAULT");
-    wait_for("mail to pile up", PATIENCE, || nodes.queued() > Some(10));
+    wait_for("mail to pile up", || nodes.queued() > Some(10));
     drill.signal("KILL");
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     // The drill's check of the routes ends after MAIL.
     let recipients = customer.commands().iter().filter(|line| line.starts_with("RCPT")).count();
     assert_eq!((recipients, routes(&nodes).lines().count()), (0, 1));
@@ -334,14 +333,14 @@ fn a_drill_that_the_cluster_cannot_bear_is_refused() {
     nodes.kill(nodes.wait_leader() % 3 + 1);
     Drill::start(&nodes, "handover").is_refused("unreachable; a drill needs every node");
     assert_eq!(count_logged(&nodes, "drill: fault"), 0);
-    wait_for("the drills' routes to go", PATIENCE, || routes(&nodes).is_empty());
+    wait_for("the drills' routes to go", || routes(&nodes).is_empty());
 }
 
 #[test]
 fn an_own_drill_runs_alone_and_admits_no_stranger() {
     let Some((_hosts, mut nodes)) = cluster(|text| text) else { return };
     let mut sinks = ["sink a", "sink b"].map(|words| Drill::start(&nodes, words));
-    wait_for("one of two drills to be refused", PATIENCE, || sinks.iter_mut().any(Drill::has_ended));
+    wait_for("one of two drills to be refused", || sinks.iter_mut().any(Drill::has_ended));
     let winner = usize::from(sinks[0].has_ended());
     sinks[1 - winner].is_refused("another drill");
     let sink = &mut sinks[winner];
@@ -383,7 +382,7 @@ fn deliberate_defects_make_the_verdict_broken() {
     sink.wait_for("ready");
     let send = || Drill::start(&nodes, "send own --for 1s").finish(0)["accepted"].clone();
     let delivered = send();
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     let closed = "table ip sink { chain in { type filter hook input priority 0; tcp dport 2526 reject with tcp reset; }; }";
     assert!(Command::new(nft).arg(closed).status().unwrap().success());
     let lost = send();
@@ -394,7 +393,7 @@ fn deliberate_defects_make_the_verdict_broken() {
             .status();
         assert!(copy.unwrap().success());
     }
-    wait_for("the mail to vanish", PATIENCE, || {
+    wait_for("the mail to vanish", || {
         nodes.ask(&["queue", "remove", "--all", "--yes"]);
         nodes.queued() == Some(0)
     });

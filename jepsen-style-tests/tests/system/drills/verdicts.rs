@@ -18,7 +18,7 @@ fn p4_a_drill_counts_the_duplicates_that_a_customer_gets() {
         assert!(client.transact(&name, &["stall"], &message(&name, 900)).id.is_some());
     }
     let result = drill.is_kept(&nodes);
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     let counted = &result["customer_mail"];
     let twice = customer.count() - BACKLOG;
     println!("{counted}: {}", result["headline"]);

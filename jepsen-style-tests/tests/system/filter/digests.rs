@@ -1,7 +1,7 @@
 //! Digests and their links.
 
 use jepsen_style_tests::panel::filter::letter;
-use jepsen_style_tests::panel::{Mail, ORIGIN, PATIENCE, Panel, Request};
+use jepsen_style_tests::panel::{Mail, ORIGIN, Panel, Request};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::tools::{faketime, needed, wait_for};
 use serde_json::{Value, json};
@@ -66,8 +66,8 @@ fn a_crawler_changes_nothing_and_a_double_click_delivers_once() {
     browser.submit(pages[3].form("Delete and block")).assert_text("blocked from now on");
     site.expect(&letter(ANN, "Last", "Hello"), "550 5.7.1");
     let copies = |subject: &str| panel.mails(ANN).iter().filter(|it| it.header.contains(subject)).count();
-    wait_for("the last recovery", PATIENCE, || copies("Newsletter") == 1);
-    panel.nodes.wait_drained(PATIENCE);
+    wait_for("the last recovery", || copies("Newsletter") == 1);
+    panel.nodes.wait_drained();
     assert_eq!(["Monday's", "Race", "Injected"].map(copies), [1, usize::from(is_recovered), 0]);
     panel.api().delete(&format!("{}/mailboxes/bob?force=true", acme.domain_path)).assert_ok();
     browser.open(&panel.wait_mail(BOB, 0).link()).assert_text("This link no longer works");
@@ -91,7 +91,7 @@ fn p4_leaders_die_and_each_mailbox_gets_one_digest_of_its_own() {
         if queued == 0 {
             panel.api().post(&format!("{}/filter/digests", acme.domain_path), Value::Null).assert_ok();
         }
-        wait_for("further digests", PATIENCE, || panel.nodes.queued() > Some(queued.min(149)));
+        wait_for("further digests", || panel.nodes.queued() > Some(queued.min(149)));
         panel.nodes.kill(leader);
         panel.nodes.start(leader);
         panel.nodes.wait_accepting();
@@ -100,7 +100,7 @@ fn p4_leaders_die_and_each_mailbox_gets_one_digest_of_its_own() {
     }
     panel.server.set_down(false);
     all.iter().for_each(|to| drop(panel.wait_mail(to, 0)));
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     for (n, to) in all.iter().enumerate() {
         let [digest] = &panel.mails(to)[..] else { panic!("{:?}", panel.mails(to)) };
         assert!(links(digest).len() == 1 && digest.body.contains(&format!("Number {n};")), "{digest:?}");

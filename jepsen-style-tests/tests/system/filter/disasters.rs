@@ -1,6 +1,6 @@
 //! Quarantine is as safe as the queue, and as surely erased.
 
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, polled};
+use jepsen_style_tests::fleet::{Fleet, Setup, polled};
 use jepsen_style_tests::kept;
 use jepsen_style_tests::panel::filter::{FEATURE_LEVEL, STAND_IN, STRANGER, letter, section};
 use jepsen_style_tests::panel::smarthost::{OURS, Submitter};
@@ -10,7 +10,7 @@ use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::holdfast;
 use jepsen_style_tests::run::sender::Client;
-use jepsen_style_tests::tools::{files_contain, wait_for};
+use jepsen_style_tests::tools::{PATIENCE, files_contain, wait_for};
 use serde_json::{Value, json};
 
 use super::{ANN, BOTH, Site, arrived, assert_has, long_text, said};
@@ -37,15 +37,15 @@ fn p3_deleted_and_refused_mail_leaves_no_trace_and_a_receipt_says_so() {
     assert!((1..=3).filter(|id| files_contain(&panel.nodes.data(*id), b"Canary deleted")).count() >= 2);
     panel.digest(acme, ANN);
     site.act(&format!("{id}-0"), "delete").assert_ok();
-    wait_for("the first deletion", PATIENCE, || said(panel, &format!("trace {id}")).contains("deleted "));
+    wait_for("the first deletion", || said(panel, &format!("trace {id}")).contains("deleted "));
     panel
         .key(&panel.administrator(acme), &[])
         .get(&format!("{}/quarantine/{id}-1/text", acme.path))
         .assert_text("usual range");
     assert_has(&said(panel, &format!("quarantine discard {id}")), &["1 recipient deleted"]);
-    wait_for("the erasure", PATIENCE, || !is_kept("Canary") && !is_kept("usual range"));
+    wait_for("the erasure", || !is_kept("Canary") && !is_kept("usual range"));
     let at = panel.nodes.dir().display();
-    wait_for("all erasures in the story", PATIENCE, || {
+    wait_for("all erasures in the story", || {
         said(panel, &format!("trace {id}")).contains("Erased on nodes 1, 2 and 3")
     });
     let story = said(panel, &format!("trace {id} --receipt {at}/receipt.html"));
@@ -60,7 +60,7 @@ fn p3_deleted_and_refused_mail_leaves_no_trace_and_a_receipt_says_so() {
     panel.api().get(&format!("{}/quarantine/{item}", next.path)).assert_status(404);
     site.quarantine(&format!("/{item}")).assert_text("Canary inherited");
     panel.api().delete(&acme.path).assert_ok();
-    wait_for("the erasure of a removed customer's mail", PATIENCE, || !is_kept("Canary"));
+    wait_for("the erasure of a removed customer's mail", || !is_kept("Canary"));
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn p1_rescue_and_recovery_keep_the_quarantine_and_a_backup_its_settings() {
     panel.turn_filter_on(&acme);
     api.put(&format!("{path}/mailboxes/bob/filter"), json!({ "quarantine_at": 12 })).assert_ok();
     api.post(&format!("{path}/senders"), json!({ "sender": "pest.example", "action": "block" })).assert_ok();
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     panel.server.set_down(true);
     let items = [panel.quarantine(BOTH, "Mixed"), panel.quarantine(ANN, "Alone")];
     let settings = || {
@@ -102,7 +102,7 @@ fn p1_rescue_and_recovery_keep_the_quarantine_and_a_backup_its_settings() {
     println!("{}", run(&format!("cluster recover --config {dir}/node-1.toml --yes")));
     panel.nodes.start(1);
     panel.server.set_down(false);
-    wait_for("the survivor", PATIENCE, || said(&panel, "quarantine list").matches(ANN).count() == 2);
+    wait_for("the survivor", || said(&panel, "quarantine list").matches(ANN).count() == 2);
     assert_has(&said(&panel, &format!("quarantine recover {}", items.join(" "))), &["2 recipients released"]);
     panel.wait_mail(ANN, 1);
 
@@ -138,7 +138,7 @@ impl Quarantine {
         let clinic = panel.relayed_customer("Clinic", "clinic.example", &["cy", "dee"]);
         let api = panel.api().on(fleet.number("lv", 1));
         panel.turn_filter_on(&clinic);
-        wait_for("the setting at lv", PATIENCE, || fleet.run("lv", "status").contains("3 of 3 scanners"));
+        wait_for("the setting at lv", || fleet.run("lv", "status").contains("3 of 3 scanners"));
         let send = |at: &str, to: &str, subject: &str| {
             let mut client = Submitter(Client::connect(1, &fleet.nodes(at).smtp(1)).unwrap());
             client.send(STRANGER, to, &letter(to, subject, SUSPICIOUS)).unwrap()
@@ -162,7 +162,7 @@ impl Quarantine {
     pub(crate) fn keeps_its_links_and_digests(&self, fleet: &Fleet) {
         let panel = fleet.panel();
         let api = panel.api().on(fleet.number("lv", 1));
-        wait_for("a new primary", PATIENCE, || {
+        wait_for("a new primary", || {
             api.post(&format!("{}/filter/digests", self.clinic.domain_path), Value::Null).status < 300
         });
         assert_has(&panel.wait_mail(Self::CY, 1).body, &["Untold"]);
@@ -243,15 +243,15 @@ fn while_a_datacenter_is_away_a_full_quarantine_defers_and_a_removed_customers_i
         let reply = client.send(STRANGER, ANN, &message);
         reply.is_err_and(|it| it.starts_with(code) && it.contains("the quarantine is full"))
     };
-    wait_for("a full quarantine", PATIENCE, || is_answered(&fleet, "550"));
+    wait_for("a full quarantine", || is_answered(&fleet, "550"));
 
     fleet.kill("ny");
     fleet.take_over("la", "ny");
     assert!(polled(PATIENCE, || is_answered(&fleet, "451")), "no deferral");
     (1..=3).for_each(|id| fleet.restart_node("la", id));
     let api = fleet.panel().api();
-    wait_for("the panel", PATIENCE, || api.get(&acme.path).status == 200);
+    wait_for("the panel", || api.get(&acme.path).status == 200);
     api.delete(&format!("{}?force=true", acme.domain_path)).assert_ok();
     api.delete(&acme.path).assert_ok();
-    wait_for("the erasure", PATIENCE, || !files_contain(&fleet.nodes("la").data(1), b"Canary"));
+    wait_for("the erasure", || !files_contain(&fleet.nodes("la").data(1), b"Canary"));
 }

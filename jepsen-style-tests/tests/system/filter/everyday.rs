@@ -3,7 +3,6 @@
 #[path = "../../../../src/filter/rules/everyday/mod.rs"]
 mod mail;
 
-use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::panel::filter::letter;
 use jepsen_style_tests::tools::wait_for;
 use serde_json::json;
@@ -40,7 +39,7 @@ fn mail_in_twenty_languages_from_the_usual_programs_passes_with_and_without_the_
 /// Returns the fate of a message once the node has found rspamd again.
 fn fate(site: &Site) -> String {
     let mut fate = String::new();
-    wait_for("the scanner", PATIENCE, || {
+    wait_for("the scanner", || {
         fate = site.fate_at(1, &letter(ANN, "Results", "They are normal."));
         !fate.starts_with("451")
     });

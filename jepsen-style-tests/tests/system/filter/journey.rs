@@ -2,7 +2,7 @@
 
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
 use jepsen_style_tests::panel::smarthost::Submitter;
-use jepsen_style_tests::panel::{Chromium, Mail, PATIENCE};
+use jepsen_style_tests::panel::{Chromium, Mail};
 use jepsen_style_tests::peers::dovecot::Dovecot;
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::peers::postfix::Postfix;
@@ -36,13 +36,11 @@ fn postfix_sends_chromium_recovers_dovecot_receives_and_dkimpy_verifies() {
     let signed =
         String::from_utf8(dkimpy.run(["sign", "far.example", &key], message.as_bytes())).unwrap() + &message;
     Submitter(Client::connect(0, &postfix.address()).unwrap()).send(STRANGER, BOTH, &signed).unwrap();
-    wait_for("both in quarantine", PATIENCE, || {
-        site.quarantine("").json()["items"][1]["authenticated"] == true
-    });
+    wait_for("both in quarantine", || site.quarantine("").json()["items"][1]["authenticated"] == true);
     panel.api().post(&format!("{}/filter/digests", acme.domain_path), Value::Null).assert_ok();
     let received = |user: &str, part: &str| {
         let find = || dovecot.mailbox(user).into_iter().find(|mail| mail.contains(part));
-        wait_for(part, PATIENCE, || find().is_some());
+        wait_for(part, || find().is_some());
         find().unwrap().replace('\n', "\r\n")
     };
     let [ann, bob] =

@@ -6,8 +6,8 @@ use std::process::{Command, Output, Stdio};
 
 use jepsen_style_tests::fleet::{Fleet, Setup};
 use jepsen_style_tests::kept;
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::filter::{PROTECTION_LEVEL, STRANGER, TAUGHT, letter, write_lessons};
-use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::peers::scanners::{Rspamd, corpus};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
@@ -43,7 +43,7 @@ fn score(panel: &Panel, node: u64) -> f64 {
         let log = panel.nodes.maillog(node);
         log.split(&format!("{id}: judged")).nth(1)?.split("score=").nth(1)?.split(',').next()?.parse().ok()
     };
-    wait_for("its line", PATIENCE, || read().is_some());
+    wait_for("its line", || read().is_some());
     read().unwrap()
 }
 
@@ -78,7 +78,7 @@ fn p3_all_nodes_give_equal_points_until_the_model_is_erased() {
 
     assert_has(&said(&panel, "filter forget"), &["3 nodes use the default model"]);
     assert_eq!(score(&panel, 2), by_seed);
-    wait_for("the erasure", PATIENCE, || !files_contain(&panel.nodes.dir().join("data"), MODEL));
+    wait_for("the erasure", || !files_contain(&panel.nodes.dir().join("data"), MODEL));
 }
 
 #[test]
@@ -131,12 +131,12 @@ fn a_restored_cluster_says_that_its_model_is_missing() {
     }
     nodes.wait_healthy();
     nodes.wait_level(PROTECTION_LEVEL);
-    assert_has(&text(&nodes.insist(&["restore", &backup, "--yes"])), &["no learned model"]);
+    assert_has(&text(&nodes.insist(&["restore", &backup, "--yes", "--unencrypted"])), &["no learned model"]);
     let is_red = || text(&nodes.ask(&["status", "--check"])).contains("lacks the learned model");
-    wait_for("the problem", 2 * PATIENCE, is_red);
+    wait_for("the problem", is_red);
     assert!((1..=3).any(|id| nodes.metrics(id).is_none_or(|it| it.contains("holdfast_model_missing 1"))));
     assert!(learn(&nodes, ["ham", "spam"], &[]).status.success());
-    wait_for("the end of the problem", PATIENCE, || !is_red());
+    wait_for("the end of the problem", || !is_red());
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn a_damaged_model_is_not_exported_and_keeps_no_survivor_from_starting() {
     let recovered = holdfast(&["cluster", "recover", "--config", &nodes.config(1), "--yes"]);
     nodes.start(1);
     let is_red = || text(&nodes.ask(&["status", "--check"])).contains("lacks the learned model");
-    wait_for(&text(&recovered), 2 * PATIENCE, is_red);
+    wait_for(&text(&recovered), is_red);
 }
 
 #[test]
@@ -180,16 +180,16 @@ fn a_fleet_learns_at_once_and_keeps_its_model_through_an_absence_and_a_takeover(
         nodes.iter().filter(|it| it["model"]["version"] == report["version"]).count()
     };
     fleet.restart("ny");
-    wait_for("all nine", PATIENCE, || users(&fleet, "la") == 9);
+    wait_for("all nine", || users(&fleet, "la") == 9);
     fleet.wait_well();
     fleet.kill("la");
     fleet.take_over("ny", "la");
-    wait_for("the survivors", PATIENCE, || users(&fleet, "ny") == 6);
+    wait_for("the survivors", || users(&fleet, "ny") == 6);
     fleet.restart("la");
     fleet.wait_well();
     assert_has(&fleet.run("ny", "filter forget"), &["9 nodes use the default model"]);
     let has_model = |name: &str| files_contain(&fleet.nodes(name).dir().join("data"), MODEL);
-    wait_for("the erasure", PATIENCE, || !fleet.names().iter().any(|it| has_model(it)));
+    wait_for("the erasure", || !fleet.names().iter().any(|it| has_model(it)));
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn p1_the_directories_of_level_22_open() {
     assert!(score(&panel, 1) >= 4.0);
     let impostor = letter(ANN, "Wire", "Call me.").replace("Example Laboratory", "Miriam Okoye");
     panel.stranger(1).send(STRANGER, ANN, &impostor).unwrap();
-    wait_for("the second impostor", PATIENCE, || {
+    wait_for("the second impostor", || {
         said(&panel, "quarantine list --class impersonation --json").lines().count() == 2
     });
 }

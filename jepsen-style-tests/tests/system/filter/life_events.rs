@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
-use jepsen_style_tests::panel::{Api, Browser, PATIENCE, Panel, Person, Request, Reseller, Tenant};
+use jepsen_style_tests::panel::{Api, Browser, Panel, Person, Request, Reseller, Tenant};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::random::{Random, suite_seed};
 use jepsen_style_tests::tools::wait_for;
@@ -137,7 +137,7 @@ impl World {
         self.panel.api().on(1).get("/customers").assert_ok();
         let item = self.panel.stranger(1).send(&sender, &to, &text).unwrap() + "-0";
         let log = format!("{}/logs", self.tenant().path);
-        wait_for("its record", PATIENCE, || marks(&self.panel.api().get(&log).body, "from").contains(&n));
+        wait_for("its record", || marks(&self.panel.api().get(&log).body, "from").contains(&n));
         self.model.mails.push(Mail { item, customer: self.model.owner, name, is_to_alias, step: self.step });
         if !self.model.hides_from_users {
             let digest = self.panel.digest(self.tenant(), &format!("{}@{MAIN}", self.model.mailbox(name)));
@@ -152,7 +152,7 @@ impl World {
 
     fn log_in(&mut self, name: Name) {
         if self.logins.iter().filter(|it| it.name == name).count() < LOGINS_MAX {
-            self.panel.nodes.wait_drained(PATIENCE);
+            self.panel.nodes.wait_drained();
             let browser = self.panel.mailbox_user(&format!("{name}@{MAIN}"));
             self.logins.push(Login { browser, customer: self.model.owner, name, has_ended: false });
         }
@@ -216,7 +216,7 @@ impl World {
 
     /// Gives the domain to the other customer, with its list or after a removal.
     fn pass_on(&mut self, is_removed: bool) {
-        self.panel.nodes.wait_drained(PATIENCE);
+        self.panel.nodes.wait_drained();
         if is_removed {
             self.panel.api().delete(&format!("{}?force=true", self.tenant().domain_path)).assert_ok();
             self.panel

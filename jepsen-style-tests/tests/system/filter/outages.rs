@@ -1,6 +1,5 @@
 //! Scanners that are stopped, killed or lying: no mail passes unmarked, and no light stays green.
 
-use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::panel::filter::letter;
 use jepsen_style_tests::peers::odd_scanner::{GTUBE, SUSPICIOUS, http};
 use jepsen_style_tests::peers::scanners::Daemon;
@@ -12,7 +11,7 @@ use super::{ANN, Site, arrived, assert_has, said, virus};
 const AWAY: &str = "UNCHECKED; reason=filter away";
 
 fn wait_status(site: &Site, text: &str) {
-    wait_for(text, PATIENCE, || said(&site.panel, "status").contains(text));
+    wait_for(text, || said(&site.panel, "status").contains(text));
 }
 
 fn outage(name: &str, scanner: fn(&mut Site) -> &mut Daemon) {
@@ -34,7 +33,7 @@ fn outage(name: &str, scanner: fn(&mut Site) -> &mut Daemon) {
     assert!(!site.panel.nodes.ask(&["status", "--check"]).status.success());
     assert_has(&said(&site.panel, "doctor"), &[&format!("the scanner `{name}` at "), "cannot be reached"]);
     let status = |site: &Site| site.panel.api().get(&site.acme.domain_path).json()["status"].to_string();
-    wait_for("the domain's status", PATIENCE, || status(&site).contains("interrupted"));
+    wait_for("the domain's status", || status(&site).contains("interrupted"));
     let page =
         |site: &Site| site.panel.superuser().browser.open(&format!("{}/filter", site.acme.domain_path));
     page(&site).assert_text("One of our scanners is down. We take no new mail");

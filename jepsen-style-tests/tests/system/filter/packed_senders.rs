@@ -1,7 +1,7 @@
 //! Lists of senders once the leader has packed them.
 
 use jepsen_style_tests::kept;
-use jepsen_style_tests::panel::{Api, PACKED_SENDERS_LEVEL, PATIENCE, Panel};
+use jepsen_style_tests::panel::{Api, PACKED_SENDERS_LEVEL, Panel};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::tools::wait_for;
@@ -26,7 +26,7 @@ fn a_packed_list_reads_blocks_and_changes_as_before_and_outlives_a_restore() {
     let add =
         |n| api.post(&list, json!({ "sender": format!("s{n:02}.example"), "action": "block" })).assert_ok();
     (0..60).for_each(|n| drop(add(n)));
-    wait_for("the packing", PATIENCE, || used(&panel) < before + 60 * 100);
+    wait_for("the packing", || used(&panel) < before + 60 * 100);
     let all = Vec::from_iter((0..60).map(|n| format!("s{n:02}.example")));
     assert_eq!(senders(&api, &list), all);
     let next = api.get(&format!("{list}?limit=58")).string("/next");

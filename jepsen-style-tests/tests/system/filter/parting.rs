@@ -1,7 +1,7 @@
 //! What is known of a mailbox outlives its list, and a change of the domain gives its mail to nobody else.
 
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
-use jepsen_style_tests::panel::{PATIENCE, Panel, Person, Tenant};
+use jepsen_style_tests::panel::{Panel, Person, Tenant};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ fn assert_protected(panel: &Panel, tenant: &Tenant) {
         browser.submit(form).assert_ok();
     }
     panel.mailbox_user(&address("ann"));
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert_eq!(
         Vec::from_iter(NAMES[1..].iter().filter(|it| !panel.mails(&address(it)).is_empty())),
         [&""; 0]
@@ -147,9 +147,7 @@ fn mail_that_is_quarantined_right_after_a_proof_is_in_the_log() {
     }
     let ann = panel.mailbox_user(ANN);
     let log = format!("{}/logs", acme.path);
-    wait_for("the log", PATIENCE, || {
-        names.iter().all(|it| ann.open(&log).text().contains(&format!("ann@{it}")))
-    });
+    wait_for("the log", || names.iter().all(|it| ann.open(&log).text().contains(&format!("ann@{it}"))));
 }
 
 #[test]
@@ -168,7 +166,7 @@ fn a_domain_that_moves_amid_a_transaction_gives_its_next_owner_nothing() {
     assert!([250, 451].contains(&reply), "{}", client.text());
     send(&panel, "after@far.example", ANN, "Hello").unwrap();
     let shown = |tenant: &Tenant, what| api.get(&format!("{}/{what}", tenant.path)).assert_ok().body;
-    wait_for("the log", PATIENCE, || shown(&next, "logs").contains("after@"));
+    wait_for("the log", || shown(&next, "logs").contains("after@"));
     assert!(!shown(&next, "logs").contains("before@") && !shown(&next, "quarantine").contains("Biopsy"));
     assert_eq!(shown(&acme, "quarantine").contains("Biopsy"), reply == 250);
 }
@@ -182,7 +180,7 @@ fn a_new_delimiter_puts_no_earlier_mail_into_a_log() {
     panel.api().patch(&acme.domain_path, json!({ "subaddress_delimiter": "+-" })).assert_ok();
     send(&panel, "after@far.example", "ann-news@acme.example", "Hello").unwrap();
     let ann = panel.mailbox_user(ANN);
-    wait_for("the log", PATIENCE, || ann.open(&log).text().contains("after@"));
+    wait_for("the log", || ann.open(&log).text().contains("after@"));
     assert!(panel.api().get(&log).body.contains("before@") && !ann.open(&log).text().contains("before@"));
 }
 

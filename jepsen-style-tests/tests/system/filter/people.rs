@@ -2,7 +2,7 @@
 
 use jepsen_style_tests::kept;
 use jepsen_style_tests::panel::filter::{PROTECTION_LEVEL, STRANGER, letter};
-use jepsen_style_tests::panel::{PATIENCE, Panel, Request, Response, Tenant};
+use jepsen_style_tests::panel::{Panel, Request, Response, Tenant};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::tools::wait_for;
@@ -51,7 +51,7 @@ fn a_new_holder_gets_nothing_of_the_former_and_a_mistake_can_be_undone() {
         .assert_ok();
     let log = format!("{}/logs", acme.path);
     let story = format!("{}/logs/{}", acme.path, item.trim_end_matches("-0"));
-    wait_for("the log", PATIENCE, || former.open(&log).body.contains(STRANGER));
+    wait_for("the log", || former.open(&log).body.contains(STRANGER));
 
     assert_has(&warnings(&api.delete(&format!("{own}?force=true")).assert_ok()), &["1 quarantined message"]);
     said(&panel, "mailbox add ann@acme.example");
@@ -117,9 +117,7 @@ fn a_persons_addresses_share_one_digest_and_a_groups_goes_to_its_managers() {
     let ann = panel.mailbox_user("nurse@acme.example");
     assert_has(&ann.open(&list).text(), &results);
     ann.click(&ann.open("/"), "Allow and block").assert_text("pest.example");
-    wait_for("the log", PATIENCE, || {
-        all.iter().all(|to| ann.open(&format!("{}/logs", acme.path)).text().contains(to))
-    });
+    wait_for("the log", || all.iter().all(|to| ann.open(&format!("{}/logs", acme.path)).text().contains(to)));
     assert_has(
         &send(&panel, "x@pest.example", "a.lee@old.example", "Hello").unwrap_err(),
         &["blocked sender"],
@@ -214,7 +212,7 @@ fn a_manager_who_may_not_view_gets_no_digest_of_the_group() {
     put("ward/holder", json!({ "managers": ["ann", "bob"] })).assert_ok();
     panel.quarantine("ward@acme.example", "Roster");
     assert_has(&panel.digest(&acme, BOB).body, &["Roster"]);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert!(panel.mails(ANN).is_empty());
 }
 
@@ -232,7 +230,7 @@ fn a_name_that_a_server_may_pass_on_gets_neither_digest_nor_link() {
     }
     panel.mailbox_user(BOB);
     assert_has(&panel.digest(&acme, BOB).body, &["Roster"]);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert!(addresses.iter().all(|address| panel.mails(address).is_empty()));
 }
 
@@ -337,9 +335,7 @@ fn a_quarantine_stays_with_its_customer_when_the_domain_moves() {
     let [kept, deleted] =
         ["Biopsy", "Offer"].map(|it| format!("{}/quarantine/{}", acme.path, panel.quarantine(ANN, it)));
     // The journal gives nobody the lines of the moment in which a domain moves.
-    wait_for("both records", PATIENCE, || {
-        admin.get(&format!("{}/logs", acme.path)).json()["items"][1].is_object()
-    });
+    wait_for("both records", || admin.get(&format!("{}/logs", acme.path)).json()["items"][1].is_object());
     let next = panel.unproven_customer("Next", "acme.example", false);
     let end = admin.get(&kept).string("/expires_at");
     let moved =
@@ -351,7 +347,7 @@ fn a_quarantine_stays_with_its_customer_when_the_domain_moves() {
     assert_eq!(admin.get(&kept).string("/expires_at"), end);
     admin.post(&format!("{kept}/recover"), Value::Null).assert_status(403).assert_text("no longer yours");
     admin.post(&format!("{deleted}/delete"), Value::Null).assert_ok();
-    wait_for("the deletion in the log", PATIENCE, || {
+    wait_for("the deletion in the log", || {
         admin.get(&format!("{}/logs", acme.path)).body.contains("discarded")
     });
     for page in ["logs", "quarantine"] {
@@ -394,7 +390,7 @@ fn open_archive(name: &str, seen: [&[&str]; 2]) {
     panel.nodes.wait_level(PROTECTION_LEVEL);
     let filter = format!("{customer}/domains/acme.example/filter");
     panel.api().patch(&filter, json!({ "users": { "senders": false } })).assert_ok();
-    wait_for("the end of Ann's block", PATIENCE, || !is_blocked());
+    wait_for("the end of Ann's block", || !is_blocked());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Trying and fitting rules, and the consent without which no mail reaches a corpus.
 
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::filter::letter;
-use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::peers::scanners::{Rspamd, corpus};
 use jepsen_style_tests::run::nodes::holdfast;
 use jepsen_style_tests::tools::{files_contain, wait_for};
@@ -80,5 +80,5 @@ fn reports_are_kept_only_while_the_customer_consents() {
         panel.api().post(&format!("{}/quarantine/{item}/recover?report=true", acme.path), Value::Null);
     assert!(by_staff.body.contains("No copy was kept") && !has("ham", "Subject: Staff"), "{by_staff}");
     admin.patch(&filter, json!({ "share_reports": false })).assert_ok();
-    wait_for("the erasure", PATIENCE, || !has("", "Subject"));
+    wait_for("the erasure", || !has("", "Subject"));
 }

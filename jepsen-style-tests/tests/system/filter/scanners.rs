@@ -3,7 +3,6 @@
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::peers::scanners::Rspamd;
@@ -97,12 +96,12 @@ fn judge_samples(mut site: Site) {
 
     site.rspamd.restart();
     site.set(json!({ "refuse_at": 99 }));
-    wait_for("the lists", PATIENCE, || {
+    wait_for("the lists", || {
         let id = site.send_at(1, ANN, &letter(ANN, "Offer", "See https://www.pest.example.org/now."));
         let rules = id.map(|id| site.quarantine(&format!("/{id}-0")).body).unwrap_or_default();
         rules.contains("HOLDFAST_LISTED_DOMAIN") && rules.contains("HOLDFAST_LISTED_NETWORK")
     });
-    wait_for("their age", PATIENCE, || said(&site.panel, "status").contains("lists are over 3 days old"));
+    wait_for("their age", || said(&site.panel, "status").contains("lists are over 3 days old"));
 }
 
 #[test]

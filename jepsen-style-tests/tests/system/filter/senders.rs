@@ -1,7 +1,7 @@
 //! Allowed and blocked senders: what each button does to the same mail, and what a paste adds.
 
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
-use jepsen_style_tests::panel::{Browser, DIRECTORIES_LEVEL, PATIENCE, Panel, Response, Tenant};
+use jepsen_style_tests::panel::{Browser, DIRECTORIES_LEVEL, Panel, Response, Tenant};
 use jepsen_style_tests::peers::odd_scanner::{GTUBE, SUSPICIOUS};
 use jepsen_style_tests::tools::wait_for;
 use serde_json::json;
@@ -50,7 +50,7 @@ impl Desk {
             Err(reply) => reply.as_str(),
             Ok(_) if self.panel.api().get(&path).json()["class"].is_string() => "quarantined",
             Ok(id) => {
-                wait_for(id, PATIENCE, || self.panel.mails(ANN).iter().any(|it| it.header.contains(id)));
+                wait_for(id, || self.panel.mails(ANN).iter().any(|it| it.header.contains(id)));
                 "delivered"
             }
         };
@@ -67,7 +67,7 @@ impl Desk {
     fn allow_in_log(&self, message: Message<'_>, button: &str) -> Response {
         self.expect(message, "refused");
         let path = format!("{}/logs?q={}", self.acme.path, message[0].replace('+', "%2B"));
-        wait_for(&format!("{button} in {path}"), PATIENCE, || self.admin.open(&path).text().contains(button));
+        wait_for(&format!("{button} in {path}"), || self.admin.open(&path).text().contains(button));
         self.admin.submit(self.admin.open(&path).form(button))
     }
 }

@@ -1,8 +1,8 @@
 //! One transaction for several filtered domains, each with its own quarantine.
 
 use jepsen_style_tests::kept;
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
-use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::tools::wait_for;
@@ -24,7 +24,7 @@ fn like_domains_share_a_transaction_and_no_customer_sees_the_other() {
     };
     let all = "ann@acme.example, ann@old.example, zed@falcon.example";
     let mut id = String::new();
-    wait_for("one transaction", PATIENCE, || send(all).map(|it| id = it).is_ok());
+    wait_for("one transaction", || send(all).map(|it| id = it).is_ok());
     for (tenant, own, other, word) in [(&acme, &[0, 1][..], 2, "falcon"), (&falcon, &[2], 0, "ann@")] {
         let api = panel.key(&panel.administrator(tenant), &[]);
         let path = format!("{}/quarantine", tenant.path);

@@ -1,8 +1,8 @@
 //! The cluster trains its model on the mail of traps, and staff can go back.
 
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::filter::{PROTECTION_LEVEL, STRANGER, TAUGHT, letter, write_lessons};
 use jepsen_style_tests::panel::smarthost::Submitter;
-use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{files_contain, wait_for};
 use serde_json::{Value, json};
@@ -61,17 +61,17 @@ fn traps_and_reports_teach_a_model_that_ends_with_a_rollback_or_with_consent() {
     let replies =
         envelope.into_iter().chain(["DATA", &text]).map(|it| client.say(&format!("{it}\r\n")).unwrap());
     assert_eq!(Vec::from_iter(replies), [250, 250, 452, 354, 250]);
-    wait_for("a round", PATIENCE, || model(&panel)["rounds"][0]["result"] == "too_little_spam");
+    wait_for("a round", || model(&panel)["rounds"][0]["result"] == "too_little_spam");
     assert!(!panel.nodes.dir().join("corpus-1/spam/traps").exists());
 
     // The reports must not be the newest mail, which is never taught.
     std::thread::sleep(std::time::Duration::from_secs(1));
     (0..60).for_each(|number| drop(send(number, TRAP, &campaign(TRAP, number))));
-    wait_for("the want of ham", PATIENCE, || model(&panel)["rounds"][0]["result"] == "too_little_ham");
+    wait_for("the want of ham", || model(&panel)["rounds"][0]["result"] == "too_little_ham");
     write_lessons(panel.nodes.dir());
     std::fs::create_dir_all(panel.nodes.dir().join("corpus-2/ham")).unwrap();
     std::fs::rename(panel.nodes.dir().join("ham"), panel.nodes.dir().join("corpus-2/ham/own")).unwrap();
-    wait_for("a model", 2 * PATIENCE, || model(&panel)["is_automatic"] == true);
+    wait_for("a model", || model(&panel)["is_automatic"] == true);
     assert!(
         panel.mails(TRAP).is_empty()
             && !files_contain(&panel.nodes.dir().join("corpus-1/spam/traps"), b"Wittigo")
@@ -88,7 +88,7 @@ fn traps_and_reports_teach_a_model_that_ends_with_a_rollback_or_with_consent() {
         || serde_json::from_str::<Value>(&said(&panel, "filter model --json")).unwrap()["automatic"].take();
     assert_eq!(donors()["donors"][0]["domain"], "acme.example");
     admin.patch(&filter, json!({ "share_reports": false })).assert_ok();
-    wait_for("the next model", 2 * PATIENCE, || {
+    wait_for("the next model", || {
         let automatic = donors();
         automatic["donors"] == json!([]) && !automatic.to_string().contains("acme.example")
     });

@@ -1,6 +1,6 @@
 //! Prometheus scrapes a fleet with the files of `config/monitoring`, and its alerts turn red.
 
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
+use jepsen_style_tests::fleet::{Fleet, Setup};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::QUIET_POSTMASTER;
 use jepsen_style_tests::run::sender::Client;
@@ -23,7 +23,7 @@ fn wait_alerts(prometheus: &Prometheus, red: &str, either: &str) {
     let (_, rules) = ALERTS.split_once("holdfast-fleet").unwrap();
     let names = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: Holdfast"));
     let names = Vec::from_iter(names.filter(|name| !either.contains(name) && !OF_STEERING.contains(name)));
-    wait_for(&format!("exactly these alerts: {red}"), PATIENCE, || {
+    wait_for(&format!("exactly these alerts: {red}"), || {
         let firing = prometheus.alerts();
         names.iter().all(|name| firing.contains(&format!("Holdfast{name}")) == red.contains(name))
     });
@@ -66,7 +66,7 @@ fn each_fault_of_a_fleet_raises_its_alert() {
 
     fleet.isolate("la");
     wait_alerts(&prometheus, "DatacenterSilent NoLease", "FleetSettingsBehind");
-    wait_for("the probes to fail", PATIENCE, || prometheus.alerts().contains("HoldfastFleetUnavailable"));
+    wait_for("the probes to fail", || prometheus.alerts().contains("HoldfastFleetUnavailable"));
     fleet.run("la", "fleet set --alone-after 5s");
     wait_alerts(&prometheus, "DatacenterSilent StandingAlone", "FleetSettingsBehind NoLease");
     send(&fleet, "la", "alone", 900);
@@ -101,13 +101,13 @@ fn mail_that_nears_its_end_in_a_replica_fails_the_check_and_the_postmaster_hears
     for line in ["MAIL FROM:<>", "RCPT TO:<no@clinic.example>", "DATA", "Subject: a test\r\n\r\ntext\r\n."] {
         assert!(client.say(&format!("{line}\r\n")).unwrap() < 400, "{line}: {}", client.text());
     }
-    wait_for("a failing check", PATIENCE, || {
+    wait_for("a failing check", || {
         let check = fleet.ask("la", "fleet status --check");
         !check.status.success()
             && said(&check).contains("of lv: rejected mail under the route clinic.example")
     });
     office.set_down(false);
-    wait_for("the end of the mail", PATIENCE, || fleet.nodes("lv").queued() == Some(0));
+    wait_for("the end of the mail", || fleet.nodes("lv").queued() == Some(0));
     let mut notices = office.taken().into_iter().map(|it| String::from_utf8_lossy(&it.octets).into_owned());
     assert!(notices.any(|it| it.contains("rejected mail for clinic.example")));
     fleet.wait_well();

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, place};
+use jepsen_style_tests::fleet::{Fleet, Setup, place};
 use jepsen_style_tests::peers::haproxy::Haproxy;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::sender::{Client, message};
@@ -100,7 +100,7 @@ impl Balancer {
 
     /// Waits until these nodes of la and all remote ones are up, and the rest are down.
     fn wait_local(&self, local: &[&str]) {
-        wait_for(&format!("HAProxy to use {local:?} of la"), PATIENCE, || {
+        wait_for(&format!("HAProxy to use {local:?} of la"), || {
             self.states().is_ok_and(|(up, down)| up == [local, &REMOTE].concat() && down == 3 - local.len())
         });
     }
@@ -117,7 +117,7 @@ impl Balancer {
             assert_eq!(sent.outcome, Outcome::Ok, "{name}");
             let line = format!("{}: client=", sent.id.as_ref().unwrap());
             let taker = || nodes_of(&names).find(|(name, id)| fleet.nodes(name).maillog(*id).contains(&line));
-            wait_for(&line, PATIENCE, || taker().is_some());
+            wait_for(&line, || taker().is_some());
             takers.extend(taker().map(|(name, id)| format!("{name}-{id}")));
             self.history.push(sent);
         }
@@ -134,7 +134,7 @@ impl Balancer {
         BufReader::new(TcpStream::from(socket)).read_line(&mut greeting).unwrap();
         assert!(greeting.starts_with("220"), "{greeting}");
         let line = format!("connect from unknown[{}]", from.ip());
-        wait_for(&line, PATIENCE, || datacenters.iter().any(|name| fleet.maillog(name).contains(&line)));
+        wait_for(&line, || datacenters.iter().any(|name| fleet.maillog(name).contains(&line)));
     }
 }
 
@@ -169,7 +169,7 @@ fn haproxy_spreads_mail_over_ready_nodes_and_falls_back_to_other_datacenters() {
     // The next clients come before a check has failed, and must notice nothing.
     fleet.kill("la");
     balancer.assert_mail_goes_to(&fleet, &REMOTE);
-    wait_for("all mail to arrive", PATIENCE, || customer.count() >= balancer.history.len());
+    wait_for("all mail to arrive", || customer.count() >= balancer.history.len());
     judge(&balancer.history, &customer.taken()).assert_good();
 }
 
@@ -184,7 +184,7 @@ fn haproxy_and_the_listed_addresses_spread_mail_over_the_cells_that_can_take_it(
         return;
     };
     let mut assert_used = |fleet: &Fleet, local: &[&str], listed: [RangeInclusive<usize>; 2]| {
-        wait_for(&format!("HAProxy to use {local:?}"), PATIENCE, || {
+        wait_for(&format!("HAProxy to use {local:?}"), || {
             balancer
                 .states()
                 .is_ok_and(|(up, down)| up == [local, &REMOTE[..3]].concat() && down == 9 - local.len())
@@ -202,6 +202,6 @@ fn haproxy_and_the_listed_addresses_spread_mail_over_the_cells_that_can_take_it(
     fleet.fill("lv2", true);
     // The third address of la follows within a minute.
     assert_used(&fleet, &LOCAL, [2..=3, 0..=0]);
-    wait_for("all mail to arrive", PATIENCE, || customer.count() >= balancer.history.len());
+    wait_for("all mail to arrive", || customer.count() >= balancer.history.len());
     judge(&balancer.history, &customer.taken()).assert_good();
 }

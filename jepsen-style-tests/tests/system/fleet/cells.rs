@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use jepsen_style_tests::checkers::history::Outcome;
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, polled};
+use jepsen_style_tests::fleet::{Fleet, Setup, polled};
 use jepsen_style_tests::kept;
 use jepsen_style_tests::panel::PEOPLE;
 use jepsen_style_tests::panel::filter::{STAND_IN, STRANGER, letter, section};
@@ -12,7 +12,7 @@ use jepsen_style_tests::peers::odd_scanner::{OddScanner, SUSPICIOUS};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::sender::Client;
-use jepsen_style_tests::tools::{files_contain, secret, wait_for};
+use jepsen_style_tests::tools::{PATIENCE, files_contain, secret, wait_for};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -75,10 +75,8 @@ fn p1_the_waiting_and_rejected_mail_of_any_cluster_is_read_and_delivered_again()
         (name, client.send(STRANGER, ANN, &with_file("Results", "lab.txt", name.as_bytes())).unwrap())
     });
     let list = format!("{}/quarantine?class=rejected", acme.path);
-    wait_for("all rejections", PATIENCE, || {
-        api.get(&list).json()["items"].as_array().is_some_and(|it| it.len() == 4)
-    });
-    wait_for("their count", PATIENCE, || api.get(&at("")).json()["status"]["rejected"] == 4);
+    wait_for("all rejections", || api.get(&list).json()["items"].as_array().is_some_and(|it| it.len() == 4));
+    wait_for("their count", || api.get(&at("")).json()["status"]["rejected"] == 4);
     for (name, id) in &ids {
         api.get(&at(&format!("/queue/{id}/text"))).assert_text("Results");
         assert_eq!(api.get(&at(&format!("/queue/{id}/attachments/1"))).body, *name);
@@ -133,7 +131,7 @@ fn p1_two_cells_have_one_quarantine_and_one_leaves_only_when_it_is_empty() {
     api.get(&text).assert_status(403);
     panel.key(&panel.administrator(&acme), &[]).get(&text).assert_text(SUSPICIOUS);
     api.post(&format!("{list}/{}-0/delete", ids[3]), Value::Null).assert_ok();
-    wait_for("the erasure", PATIENCE, || {
+    wait_for("the erasure", || {
         fleet.of_cell(2).iter().all(|name| !files_contain(fleet.nodes(name).dir(), b"Canary"))
     });
 
@@ -148,7 +146,7 @@ fn p1_two_cells_have_one_quarantine_and_one_leaves_only_when_it_is_empty() {
     assert!(next.contains("Sixth") && !next.contains("Fifth") && !next.contains("Third"), "{next}");
 
     fleet.of_cell(2).iter().for_each(|name| fleet.freeze(name, true));
-    wait_for("the gap", PATIENCE, || panel.api().get(&list).json()["missing_cells"] == json!([2]));
+    wait_for("the gap", || panel.api().get(&list).json()["missing_cells"] == json!([2]));
     panel.api().get(&list).assert_text("Third");
     panel.superuser().browser.open(&list).assert_text("may be incomplete");
     let late = browser.open(link("Fifth"));
@@ -200,15 +198,15 @@ fn p5_nothing_takes_a_silent_cell_for_an_empty_one() {
     });
     fleet.wait_status("la2", "la2", |own| own["waiting"] == 0);
     let status = || api.get(domain).json()["status"].clone();
-    wait_for("a good status", PATIENCE, || status()["state"] == "ok");
+    wait_for("a good status", || status()["state"] == "ok");
 
     let (id, item) = &earlier[0];
     fleet.run("la", "route pause acme.example --because test");
     api.post(&format!("{item}/recover"), Value::Null).assert_ok();
-    wait_for("the released message", PATIENCE, || status()["waiting"] == 1);
+    wait_for("the released message", || status()["waiting"] == 1);
     fleet.of_cell(2).iter().for_each(|name| fleet.freeze(name, true));
     fleet.run("la", "route resume acme.example");
-    wait_for("the silence", PATIENCE, || status()["detail"].to_string().contains("does not answer"));
+    wait_for("the silence", || status()["detail"].to_string().contains("does not answer"));
     assert_eq!([&status()["state"], &status()["waiting"]], [&json!("delayed"), &json!(1)]);
     api.get(&format!("{}/logs/{id}", acme.path)).assert_status(503);
     api.get(&format!("{}/warnings", acme.path)).assert_text("may be missing from these numbers");
@@ -225,7 +223,7 @@ fn p5_nothing_takes_a_silent_cell_for_an_empty_one() {
     let contact = format!("it@{PEOPLE}");
     let notices = format!("{}/notices", acme.path);
     let contacts = json!({ "addresses": [contact], "after_minutes": 1 });
-    wait_for("the panel", PATIENCE, || panel.api().get(&notices).status == 200);
+    wait_for("the panel", || panel.api().get(&notices).status == 200);
     panel.api().patch(&notices, contacts).assert_ok();
     std::thread::sleep(Duration::from_secs(61));
     assert_has(&panel.wait_mail(&contact, 0).header, &["Subject: Mail for acme.example may be delayed"]);
@@ -260,7 +258,7 @@ fn p5_a_sender_gets_its_whole_limit_in_one_cluster_and_mail_flows_without_the_fi
     assert_eq!(replies, [Some(2), Some(4)]);
     assert_eq!(fleet.send("lv2", "known", &[ANN], 2_000).outcome, Outcome::Ok);
     let has_arrived = || fleet.panel().server.taken().iter().any(|it| it.name.as_deref() == Some("known"));
-    wait_for("mail to the customer", PATIENCE, has_arrived);
+    wait_for("mail to the customer", has_arrived);
 }
 
 #[test]
@@ -284,7 +282,7 @@ fn a_backlog_in_one_cluster_gets_the_whole_rate_and_all_together_no_more(fleet: 
             assert_eq!(fleet.send(name, &format!("m{n}"), &["ann"], 500).outcome, Outcome::Ok);
         }
         fleet.run("la", "route resume test.example");
-        wait_for("all mail", PATIENCE, || customer.count() == count);
+        wait_for("all mail", || customer.count() == count);
         let times = Vec::from_iter(customer.drain().into_iter().map(|(at, _)| at));
         let within = |from: &Instant| {
             times.iter().filter(|at| (*from..*from + Duration::from_secs(5)).contains(*at)).count()
@@ -335,7 +333,7 @@ fn p1_the_directories_of_level_26_open() {
         std::fs::write(nodes.config(id), text + &link).unwrap();
         nodes.start(id);
     }
-    wait_for("the queue", PATIENCE, || nodes.queued() == Some(kept::LENT_MAIL));
+    wait_for("the queue", || nodes.queued() == Some(kept::LENT_MAIL));
     let status: Value = serde_json::from_slice(&nodes.insist(&["fleet", "status", "--json"]).stdout).unwrap();
     let place =
         |line: &Value| format!("{} {} {}", line["name"], line["datacenter"], line["cell"]).replace('"', "");

@@ -6,7 +6,7 @@ use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::verdict::{self, Answer};
 use jepsen_style_tests::checkers::{judge, report};
 use jepsen_style_tests::fleet::trial::{self, Trial};
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, nemesis};
+use jepsen_style_tests::fleet::{Fleet, Setup, nemesis};
 use jepsen_style_tests::machines::hosts;
 use jepsen_style_tests::random::suite_seed;
 use jepsen_style_tests::run::customer::Customer;
@@ -96,7 +96,7 @@ fn copies_of(fleet: &Fleet, at: &str, sent: &Sent) -> String {
 }
 
 fn wait_reply(fleet: &Fleet, at: &str, code: u16) {
-    wait_for(&format!("{at} to say {code}"), PATIENCE, || {
+    wait_for(&format!("{at} to say {code}"), || {
         (1..=3).all(|id| fleet.recipient_reply(at, id, "ann@test.example") == Some(code))
     });
 }
@@ -165,7 +165,7 @@ fn p6_a_datacenter_without_keepers_refuses_then_stands_alone_and_copies_later() 
     wait_reply(&fleet, "fra", 250);
     customer.set_down(false);
     history.push(accepted(&fleet, "fra", "new", &["ann"], 2_000));
-    wait_for("the new message", PATIENCE, || customer.count() > 0);
+    wait_for("the new message", || customer.count() > 0);
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(Vec::from_iter(customer.taken().into_iter().filter_map(|taken| taken.name)), ["new"]);
     assert!(!fleet.ask("fra", "fleet take-over ams --yes").status.success(), "no witness has agreed");

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
+use jepsen_style_tests::fleet::{Fleet, Setup};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{free_port, wait_for};
@@ -50,7 +50,7 @@ impl Strangers {
         let mut early = VecDeque::new();
         let mut patient = VecDeque::new();
         let mut taken = None;
-        wait_for(&format!("{second:?} to take a client of {first:?}"), PATIENCE, || {
+        wait_for(&format!("{second:?} to take a client of {first:?}"), || {
             for waiting in [&mut early, &mut patient] {
                 let began = Instant::now();
                 let client = self.fresh();
@@ -89,7 +89,7 @@ fn a_sender_that_retries_in_another_datacenter_is_taken() {
     fleet.run("ams", &format!("route set test.example --greylist --to {}", customer.address()));
     let strangers = Strangers { port, count: Cell::new(0) };
     let all_nodes = || ["ams", "fra"].into_iter().flat_map(|name| (1..=3).map(move |id| (name, id)));
-    wait_for("all nodes to greylist", PATIENCE, || {
+    wait_for("all nodes to greylist", || {
         all_nodes().all(|node| strangers.reply(node, &strangers.fresh(), "a") == 450)
     });
 
@@ -97,7 +97,7 @@ fn a_sender_that_retries_in_another_datacenter_is_taken() {
     for (first, second) in [(("ams", 1), ("fra", 2)), (("fra", 3), ("ams", 2))] {
         let client = strangers.wait_retry_taken(first, second);
         // Each sender is new, so no node can learn the network from these attempts.
-        wait_for("all nodes to know the network", PATIENCE, || {
+        wait_for("all nodes to know the network", || {
             all_nodes().all(|node| strangers.reply(node, &client, &format!("s{}", strangers.number())) == 250)
         });
     }
@@ -105,7 +105,7 @@ fn a_sender_that_retries_in_another_datacenter_is_taken() {
     // A silent datacenter does not hold up the other's own greylist.
     fleet.freeze("fra", true);
     let stands_alone = |id| fleet.nodes("ams").stderr(id).contains("fleet: standing alone");
-    wait_for("ams to stand alone", PATIENCE, || {
+    wait_for("ams to stand alone", || {
         (1..=3).any(stands_alone)
             && (1..=3).all(|id| strangers.reply(("ams", id), &strangers.fresh(), "a") == 450)
     });

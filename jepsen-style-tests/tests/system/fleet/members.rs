@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, polled};
+use jepsen_style_tests::fleet::{Fleet, Setup, polled};
 use jepsen_style_tests::kept::{self, MESSAGES};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{binary, free_base_port, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, secret, signal, wait_for};
+use jepsen_style_tests::tools::{PATIENCE, files_contain, secret, signal, wait_for};
 use serde_json::Value;
 
 use crate::tools::monitoring::Background;
@@ -47,7 +47,7 @@ pub(crate) fn reload(fleet: &Fleet, name: &str, from: &str, to: &str) {
         assert!(text.contains(from), "{from}");
         std::fs::write(nodes.config(id), text.replace(from, to)).unwrap();
         assert!(signal("HUP", nodes.pid(id).unwrap()));
-        wait_for("the reload", PATIENCE, || reloads() > before);
+        wait_for("the reload", || reloads() > before);
     }
 }
 
@@ -130,7 +130,7 @@ fn p1_a_kept_cluster_with_mail_and_customers_becomes_a_fleet_without_a_pause() {
     let customer = Customer::start();
     fleet.run("new", &format!("route set test.example --to {}", customer.address()));
     let recipients = history.len() + 2 * MESSAGES + 1;
-    wait_for("the old and the new mail", PATIENCE, || customer.taken().len() >= recipients);
+    wait_for("the old and the new mail", || customer.taken().len() >= recipients);
     assert_eq!(customer.taken().len(), recipients);
 }
 
@@ -212,7 +212,7 @@ fn p4_a_cluster_is_drained_under_load_removed_and_added_anew() {
     let mut fleet = Fleet::start_with(Setup::new(&["ams", "fra"]).without_relays());
     fleet.route("test.example", customer.address());
     let mut history = under_load(&fleet, &["ams", "fra"], || {
-        wait_for("deliveries", PATIENCE, || customer.count() > 10);
+        wait_for("deliveries", || customer.count() > 10);
         fleet.run("fra", "fleet drain ams");
     });
     assert!(
@@ -236,7 +236,7 @@ fn p4_a_cluster_is_drained_under_load_removed_and_added_anew() {
     assert_all_taken(&calm);
     history.extend(calm);
     assert!(fleet.run("fra", "fleet remove ams").contains("removed already"));
-    wait_for("the removed cluster to erase its copies", PATIENCE, || !has_copy(&fleet));
+    wait_for("the removed cluster to erase its copies", || !has_copy(&fleet));
     assert_refused(&fleet, "fra", "fleet add ams", "was removed from this fleet");
 
     fleet.burn("ams");
@@ -278,10 +278,10 @@ fn a_new_authority_and_a_new_node_reach_the_other_cluster_while_mail_flows() {
     let [bundle, machine] = ["node-4.tar", "machine"].map(|name| dir.join(name).display().to_string());
     assert!(holdfast(&["install", &bundle, "--dir", &machine]).status.success());
     std::fs::copy(dir.join("machine/pki/node-4.key"), dir.join("pki/node-4.key")).unwrap();
+    // The harness runs the other nodes without an at-rest key.
+    std::fs::remove_file(dir.join("pki/at-rest-node-4.key")).unwrap();
     fleet.nodes_mut("fra").start(4);
-    wait_for("the new node", PATIENCE, || {
-        fleet.nodes("fra").stderr(4).contains("waiting for `holdfast cluster add")
-    });
+    wait_for("the new node", || fleet.nodes("fra").stderr(4).contains("waiting for `holdfast cluster add"));
     fleet.run("fra", made["commands"][0].as_str().unwrap().strip_prefix("holdfast ").unwrap());
     wait_said(&fleet, "ams", "doctor", "all 4 nodes of fra accept this node");
 }

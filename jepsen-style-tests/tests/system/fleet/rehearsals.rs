@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
+use jepsen_style_tests::fleet::{Fleet, Setup};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::holdfast;
 use jepsen_style_tests::tools::wait_for;
@@ -70,9 +70,9 @@ fn a_datacenter_returns_when_the_command_dies(fleet: &mut Fleet) {
     let mut command = fleet.nodes("ams").command(&Vec::from_iter(words.split(' ')));
     let mut running = command.stdout(Stdio::null()).spawn().unwrap();
     let all_say = |fleet: &Fleet, text: &str| (1..=3).all(|id| fleet.nodes("fra").stderr(id).contains(text));
-    wait_for("the crash", PATIENCE, || all_say(fleet, "fault crash begins"));
+    wait_for("the crash", || all_say(fleet, "fault crash begins"));
     running.kill().and_then(|()| running.wait()).unwrap();
-    wait_for("the dead man's switch", PATIENCE, || all_say(fleet, "fault crash has ended"));
+    wait_for("the dead man's switch", || all_say(fleet, "fault crash has ended"));
     fleet.wait_well();
     fleet.wait_drained();
     assert!((1..=3).all(|id| fleet.nodes_mut("fra").is_running(id)));

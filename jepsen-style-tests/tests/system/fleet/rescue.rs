@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use jepsen_style_tests::fleet::{Fleet, PATIENCE};
+use jepsen_style_tests::fleet::Fleet;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::tools::{files_contain, wait_for};
 use serde_json::json;
@@ -43,7 +43,7 @@ fn p1_copies_are_rescued_apart_and_a_recovery_loses_nothing_that_a_keeper_has() 
     send(&fleet, "ams", "large", 600_000);
     send(&fleet, "fra", "last", 900);
     let data = fleet.nodes("fra").data(1);
-    wait_for("node 1 to have all mail", PATIENCE, || files_contain(&data, b"canary-last-line"));
+    wait_for("node 1 to have all mail", || files_contain(&data, b"canary-last-line"));
     // Node 1 stops in order, and the others without a last checkpoint.
     fleet.nodes_mut("fra").stop(1);
     fleet.kill("fra");
@@ -85,5 +85,5 @@ fn p1_copies_are_rescued_apart_and_a_recovery_loses_nothing_that_a_keeper_has() 
     operator.wait("status --config fleet/fra/node-1.toml", "fleet: this is fra of ams, fra");
     fleet.wait_log("ams", &format!("{own}: adopted, from=fra"));
     customer.set_down(false);
-    wait_for("all four messages", PATIENCE, || recipients(&customer) == ["large", "last", "own", "small"]);
+    wait_for("all four messages", || recipients(&customer) == ["large", "last", "own", "small"]);
 }

@@ -1,10 +1,10 @@
 //! A datacenter comes back after it was forced, removed or cut off.
 
 use jepsen_style_tests::checkers::history::Outcome;
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, polled};
+use jepsen_style_tests::fleet::{Fleet, Setup, polled};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{PATIENCE, wait_for};
 use serde_json::{Value, json};
 
 use super::members::{assert_refused, wait_said};
@@ -52,9 +52,7 @@ fn p5_a_forced_survivor_undoes_nothing_that_two_datacenters_confirmed() {
     fleet.isolate("ny");
     ["la", "lv"].iter().for_each(|name| fleet.restart(name));
     wait_said(&fleet, "la", "fleet status", "settings in ny may be missing");
-    wait_for("a change", PATIENCE, || {
-        fleet.ask("la", "route set any.example --to 127.0.0.1:3").status.success()
-    });
+    wait_for("a change", || fleet.ask("la", "route set any.example --to 127.0.0.1:3").status.success());
     for at in ["la", "lv"] {
         wait_replies(&fleet, at, "bob", 250);
         assert_eq!(replies(&fleet, at, "cy"), [Some(451); 3]);
@@ -108,7 +106,7 @@ fn p4_a_removed_datacenter_delivers_only_what_it_alone_has() {
     fleet.wait_drained();
 
     fleet.restart("lv");
-    wait_for("its own message", PATIENCE, || server.count() > 3);
+    wait_for("its own message", || server.count() > 3);
     fleet.wait_status("lv", "lv", |own| own["state"] == "removed" && own["waiting"].as_u64() < Some(4));
     assert_eq!(
         Vec::from_iter(server.taken().into_iter().map(|it| it.recipient)),
@@ -158,7 +156,7 @@ fn a_domains_next_owner_gets_no_mail_that_a_lone_datacenter_took() {
     ["la", "lv"].iter().for_each(|at| drop(fleet.run(at, "queue bounce --all --yes")));
     assert_eq!(fleet.send("lv", "last", &["bob@acme.example"], 500).outcome, Outcome::Ok);
     let log = || panel.api().get(&format!("{}/logs", next.path)).assert_ok().body;
-    wait_for("the next owner's log", PATIENCE, || log().contains("last@"));
+    wait_for("the next owner's log", || log().contains("last@"));
     assert!(!log().contains("ann@"), "{}", log());
 }
 
@@ -175,9 +173,7 @@ fn two_datacenters_refuse_no_mailbox_that_a_forced_third_has_confirmed() {
     wait_replies(&fleet, "la", "eve", 451);
     fleet.isolate("ny");
     fleet.run("ny", "fleet take-over la --force --yes");
-    wait_for("a change", PATIENCE, || {
-        fleet.ask("ny", "route set any.example --to 127.0.0.1:3").status.success()
-    });
+    wait_for("a change", || fleet.ask("ny", "route set any.example --to 127.0.0.1:3").status.success());
     load(&fleet, "ny", &["ann", "bob"]);
     for at in ["la", "lv"] {
         assert_eq!(

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use jepsen_style_tests::checkers::history::Outcome;
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, polled};
+use jepsen_style_tests::fleet::{Fleet, Setup, polled};
 use jepsen_style_tests::panel::{Browser, PASSWORD, Person, Request, Response, Totp};
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{PATIENCE, wait_for};
 use serde_json::json;
 
 pub(super) fn load(fleet: &Fleet, at: &str, names: &[&str]) {
@@ -27,7 +27,7 @@ pub(super) fn wait_replies(fleet: &Fleet, at: &str, name: &str, code: u16) {
 
 /// Waits until a datacenter takes a mailbox, and fails if it ever refuses it for good.
 pub(super) fn never_refuses(fleet: &Fleet, at: &str, name: &str) {
-    wait_for(&format!("{at} to take {name}"), PATIENCE, || {
+    wait_for(&format!("{at} to take {name}"), || {
         let replies = replies(fleet, at, name);
         assert!(!replies.contains(&Some(550)), "{at} refused {name}: {replies:?}");
         replies == [Some(250); 3]
@@ -63,7 +63,7 @@ fn operators_change_and_remove_routes_through_a_replica() {
 
     // A route to the other datacenter is a loop, under whatever name.
     fleet.run("ams", &format!("route set loop.example --to {}", fleet.nodes("fra").smtp(1)));
-    wait_for("the loop to show", PATIENCE, || {
+    wait_for("the loop to show", || {
         String::from_utf8_lossy(&fleet.ask("ams", "route check loop.example").stdout)
             .contains("this relay itself")
     });
@@ -77,7 +77,7 @@ fn operators_change_and_remove_routes_through_a_replica() {
 
     fleet.isolate("fra");
     wait_replies(&fleet, "fra", "eve", 451);
-    wait_for("the primary to be missed", PATIENCE, || {
+    wait_for("the primary to be missed", || {
         String::from_utf8_lossy(&fleet.ask("fra", "route pause test.example --because x").stderr)
             .contains("the primary, ams, does not answer")
     });
@@ -120,14 +120,14 @@ fn p5_a_primary_that_returns_old_refuses_no_known_mailbox() {
     fleet.run("fra", "fleet set --alone-after 6s");
     fleet.wait_well();
     fleet.isolate("fra");
-    wait_for("fra to stand alone", PATIENCE, || {
+    wait_for("fra to stand alone", || {
         fleet.ask("fra", &format!("route set lonely.example --to {}", server.address())).status.success()
     });
     fleet.take_over("ams", "fra");
     wait_primary(&fleet, "ams");
     load(&fleet, "ams", &["ann", "bob", "cy"]);
     let confirmed = Instant::now();
-    wait_for("four seconds", PATIENCE, || confirmed.elapsed() > Duration::from_secs(4));
+    wait_for("four seconds", || confirmed.elapsed() > Duration::from_secs(4));
     assert_eq!(replies(&fleet, "fra", "cy"), [Some(451); 3]);
     fleet.mend();
     never_refuses(&fleet, "fra", "cy");
@@ -158,7 +158,7 @@ fn the_panel_answers_everywhere_and_outlives_the_primary() {
     let [route, mailboxes, traffic] =
         ["route", "mailboxes", "traffic"].map(|it| format!("{}/{it}", acme.domain_path));
     let relay = |host: String| api.put(&route, json!({ "hosts": [host], "tls": "opportunistic" }));
-    wait_for("the addresses of all nine nodes", PATIENCE, || {
+    wait_for("the addresses of all nine nodes", || {
         api.get("/egress").json()["addresses"].as_array().is_some_and(|all| all.len() == 9)
     });
     relay("9.9.2.3:25".into()).assert_status(422);
@@ -175,12 +175,12 @@ fn the_panel_answers_everywhere_and_outlives_the_primary() {
     // What a replica delivers, and what waits there, shows in the panel.
     fleet.wait_takes("osl", "it@acme.example");
     assert_eq!(fleet.send("osl", "first", &["it@acme.example"], 500).outcome, Outcome::Ok);
-    wait_for("the evidence", PATIENCE, || api.get(&acme.domain_path).string("/status/state") == "ok");
+    wait_for("the evidence", || api.get(&acme.domain_path).string("/status/state") == "ok");
     let bank = panel.restricted_customer("Hidden Bank", "bank.example");
     fleet.route("bank.example", "127.0.0.1:9");
     assert_eq!(fleet.send("osl", "second", &["it@bank.example"], 500).outcome, Outcome::Ok);
-    wait_for("the counts", PATIENCE, || api.get(&traffic).json()["last_day"]["delivered"] == 1);
-    wait_for("the waiting mail", PATIENCE, || api.get("/cluster").json()["mail"]["waiting"] == 1);
+    wait_for("the counts", || api.get(&traffic).json()["last_day"]["delivered"] == 1);
+    wait_for("the waiting mail", || api.get("/cluster").json()["mail"]["waiting"] == 1);
     let support = panel.staff("support", &["--support"]).browser.on(in_osl);
     support.open(&bank.path).assert_status(404);
     for path in ["/customers", "/cluster"] {
@@ -192,7 +192,7 @@ fn the_panel_answers_everywhere_and_outlives_the_primary() {
 
     fleet.isolate("osl");
     let at_primary = panel.api();
-    wait_for("the missing datacenter to be named", PATIENCE, || {
+    wait_for("the missing datacenter to be named", || {
         at_primary.get("/cluster").json()["mail"]["missing_datacenters"] == json!(["osl"])
     });
     let removal = Request::new("DELETE", &format!("{}?force=true", bank.domain_path)).header("if-match", "*");
@@ -215,18 +215,18 @@ fn the_panel_answers_everywhere_and_outlives_the_primary() {
     assert_ne!(log_in(&administrator, &browser, &code).path, "/login");
     fleet.burn("ams");
     fleet.mend();
-    wait_for("the page of a fleet without a primary", PATIENCE, || {
+    wait_for("the page of a fleet without a primary", || {
         let page = browser.open(&acme.domain_path);
         page.status == 503 && page.text().contains("the datacenter that keeps the settings")
     });
-    wait_for("the cluster page to name the primary", PATIENCE, || {
+    wait_for("the cluster page to name the primary", || {
         let text = root.open("/cluster").text();
         text.contains("The datacenter ams does not answer") && text.contains("Mail flows")
     });
     fleet.take_over("fra", "ams");
-    wait_for("the cookie to work again", PATIENCE, || browser.open(&acme.domain_path).status == 200);
+    wait_for("the cookie to work again", || browser.open(&acme.domain_path).status == 200);
     assert_eq!(log_in(&administrator, &stranger, &code).path, "/login", "the code worked twice");
-    wait_for("the heir to show as the primary", PATIENCE, || {
+    wait_for("the heir to show as the primary", || {
         let cluster = api.get("/cluster").json();
         let states =
             [0, 1, 2].map(|at| ["takes_mail", "is_primary"].map(|key| &cluster["datacenters"][at][key]));
@@ -237,7 +237,7 @@ fn the_panel_answers_everywhere_and_outlives_the_primary() {
     assert_eq!(api.get("/egress").json()["addresses"].as_array().unwrap().len(), 9);
     let tests = format!("{route}/test-mail");
     let id = api.post(&tests, json!({ "to": "it" })).assert_status(201).string("/id");
-    wait_for("the test mail", PATIENCE, || api.get(&format!("{tests}/{id}")).json()["state"] == "delivered");
+    wait_for("the test mail", || api.get(&format!("{tests}/{id}")).json()["state"] == "delivered");
 
     // A domain's mail in another datacenter keeps it from being removed.
     api.send(removal).assert_status(409).assert_text("1 message still waits");

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::fleet::trial::NAMES;
 use jepsen_style_tests::fleet::zone::{self, MX, RESOLVER, TTL};
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, polled};
+use jepsen_style_tests::fleet::{Fleet, polled};
 use jepsen_style_tests::machines::hosts::{self, Hosts};
 use jepsen_style_tests::panel::{Browser, Endpoint, ORIGIN, Person};
 use jepsen_style_tests::peers::knot::{certificate, key_digest};
 use jepsen_style_tests::peers::question::{A, ask};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::sender::Client;
-use jepsen_style_tests::tools::{faketime, needed, program, signal, wait_for};
+use jepsen_style_tests::tools::{PATIENCE, faketime, needed, program, signal, wait_for};
 use serde_json::Value;
 
 use super::steering_world::{AT_RESOLVER, World, apart, is_possible, number, server};
@@ -247,7 +247,7 @@ fn thirty_seconds_without_any_node_are_reported(world: &mut World) {
     for (name, id) in NAMES.iter().flat_map(|name| [1, 2, 3].map(|id| (name, id))) {
         world.fleet.nodes_mut(name).start(id);
     }
-    wait_for("a node to take mail", PATIENCE, || {
+    wait_for("a node to take mail", || {
         NAMES.iter().any(|name| world.fleet.recipient_reply(name, 1, "ann@fleet.test") == Some(250))
     });
     let outage = stopped.elapsed();
@@ -346,7 +346,7 @@ fn a_new_smtp_key_is_published_before_it_is_presented(world: &World) {
         (0..=last).all(|number| zone::keys(server(number)).is_some_and(is_so))
     };
     let mut published = None;
-    wait_for("the new key to be presented", PATIENCE, || {
+    wait_for("the new key to be presented", || {
         // The old record may go as soon as the key has, so records are read first.
         let [has_old, has_new] = [&old, &new].map(|key| everywhere(&|all| all.contains(key), AT_RESOLVER));
         if published.is_none() && everywhere(&|all| all.contains(&new), 3) {
@@ -358,7 +358,7 @@ fn a_new_smtp_key_is_published_before_it_is_presented(world: &World) {
     });
     let published = published.unwrap();
     let switched = reloaded.elapsed();
-    wait_for("the old record to go", PATIENCE, || {
+    wait_for("the old record to go", || {
         everywhere(&|all| all.len() == 9 && all.contains(&new) && !all.contains(&old), AT_RESOLVER)
     });
     println!(

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use jepsen_style_tests::fleet::strangers::{Strangers, Tally};
 use jepsen_style_tests::fleet::trial::{NAMES, ROUND_TRIPS_MS};
 use jepsen_style_tests::fleet::zone::{self, RESOLVER, ZONE, Zone};
-use jepsen_style_tests::fleet::{Addresses, Fleet, PATIENCE, Setup, polled};
+use jepsen_style_tests::fleet::{Addresses, Fleet, Setup, polled};
 use jepsen_style_tests::machines::hosts;
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::tools::{program, programs, root, unpacked, wait_for};
+use jepsen_style_tests::tools::{PATIENCE, program, programs, root, unpacked, wait_for};
 use serde_json::Value;
 
 /// The pause between two questions to one name server.
@@ -73,14 +73,14 @@ impl World {
         let customer = Customer::start_at(&format!("{}:0", fleet.outside()));
         fleet.route(ZONE, customer.address());
         for server in (0..=AT_RESOLVER).map(server) {
-            wait_for(&format!("nine addresses and nine keys at {server}"), PATIENCE, || {
+            wait_for(&format!("nine addresses and nine keys at {server}"), || {
                 zone::addresses(server).is_some_and(|all| all.len() == 9)
                     && zone::keys(server).is_some_and(|all| all.len() == 9)
             });
         }
         let answers = [0, 1, 2, 3, AT_RESOLVER].map(|number| watch(server(number)));
         let strangers = Strangers::start().unwrap();
-        wait_for("the senders' first mail", PATIENCE, || customer.count() >= 4);
+        wait_for("the senders' first mail", || customer.count() >= 4);
         World { fleet, zone, began: Instant::now(), customer, strangers, answers }
     }
 

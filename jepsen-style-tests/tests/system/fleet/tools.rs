@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use jepsen_style_tests::fleet::{Fleet, PATIENCE};
+use jepsen_style_tests::fleet::Fleet;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::binary;
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{PATIENCE, wait_for};
 use serde_json::{Value, json};
 
 /// Runs commands in the fleet's scratch directory, without `--config` unless they name one.
@@ -86,7 +86,7 @@ fn the_tools_ask_every_datacenter_and_name_the_silent_one() {
 
     customer.set_down(true);
     let first = send(&fleet, "fra", "first", 900);
-    wait_for("the first message to be the older one", PATIENCE, || {
+    wait_for("the first message to be the older one", || {
         operator.json("queue list")[0]["age_s"].as_u64() >= Some(3)
     });
     let second = send(&fleet, "ams", "second", 900);
@@ -174,7 +174,7 @@ fn lists_and_changes_cover_both(operator: &Operator, [first, second]: [&str; 2])
     assert_eq!(operator.column("queue list --limit 1", "home"), json!(["fra"]));
     assert_eq!(operator.column("queue shape", "recipients"), json!([2]));
     // A hold does not count a message during a delivery attempt.
-    wait_for("a hold between two attempts", PATIENCE, || {
+    wait_for("a hold between two attempts", || {
         let said = operator.expect("queue hold --all --limit 1 --yes", 0, " held");
         operator.expect("queue release --all --yes", 0, "1 released (1 in fra)");
         said.contains("1 held (1 in fra)")

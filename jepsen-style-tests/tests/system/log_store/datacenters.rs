@@ -1,9 +1,9 @@
 //! The logs of a fleet outlive a datacenter, and a silent store is named.
 
 use jepsen_style_tests::fleet::{Fleet, Setup, polled};
-use jepsen_style_tests::panel::{PATIENCE, Response, Tenant};
+use jepsen_style_tests::panel::{Response, Tenant};
 use jepsen_style_tests::run::log_store::{LogStore, shell};
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{PATIENCE, wait_for};
 use serde_json::Value;
 
 use super::{answer, deliveries, evidence_of};
@@ -59,7 +59,7 @@ impl Logs {
 
     pub(crate) fn are_read_from_the_burnt_datacenters_store(&self, fleet: &Fleet) {
         let api = fleet.panel().api().on(fleet.number("lv", 1));
-        wait_for("the heir's panel", PATIENCE, || api.get(&self.customer.path).status == 200);
+        wait_for("the heir's panel", || api.get(&self.customer.path).status == 200);
         assert_eq!(self.get(fleet, "logs?outcome=delivered").json()["items"].as_array().unwrap().len(), 2);
         self.get(fleet, &format!("logs/{}", self.ids[0])).assert_text("handed off");
         assert_has(
@@ -90,7 +90,7 @@ impl Logs {
         };
         assert!(polled(PATIENCE, || behind_s().is_none()), "its silence does not show");
         self.of_la.start();
-        wait_for("its return", PATIENCE, || behind_s().inspect(|lag| assert!(*lag >= 10, "{lag}")).is_some());
+        wait_for("its return", || behind_s().inspect(|lag| assert!(*lag >= 10, "{lag}")).is_some());
         self.of_la.kill();
     }
 
@@ -98,7 +98,7 @@ impl Logs {
     pub(crate) fn end_with_a_gap(&mut self, fleet: &Fleet) {
         self.get(fleet, "evidence").assert_text("its log archive did not answer");
         self.of_la.start();
-        wait_for("the gap at its end", PATIENCE, || {
+        wait_for("the gap at its end", || {
             self.get(fleet, "evidence").body.contains("nothing later was fetched")
         });
         self.of_la.kill();
@@ -118,16 +118,14 @@ fn mail_in_one_datacenter_and_a_datacenter_with_other_settings_show_in_the_evide
     let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel());
     let acme = fleet.panel().relayed_customer("Acme", "acme.example", &["ann"]);
     let shows = |fleet: &Fleet, title, words: &str| {
-        wait_for(title, PATIENCE, || answer(&evidence_of(fleet.panel(), &acme), title).starts_with(words));
+        wait_for(title, || answer(&evidence_of(fleet.panel(), &acme), title).starts_with(words));
     };
     shows(&fleet, "Loss of a site", "configured");
     shows(&fleet, "Versions and settings", "configured");
     fleet.run("la", "fleet set --alone-after 5s");
     fleet.kill("lv");
     fleet.panel().server.set_down(true);
-    wait_for("la to stand alone", PATIENCE, || {
-        fleet.send("la", "lab", &["ann@acme.example"], 500).id.is_some()
-    });
+    wait_for("la to stand alone", || fleet.send("la", "lab", &["ann@acme.example"], 500).id.is_some());
     shows(&fleet, "Two datacenters", "not_met");
 
     shell(fleet.nodes("lv").dir(), "sed -i '/^erase_within/s/\".*\"/\"1m\"/' node-?.toml");

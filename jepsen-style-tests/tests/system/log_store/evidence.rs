@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::filter::STAND_IN;
-use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::run::log_store::{LogStore, shell};
 use jepsen_style_tests::run::nodes::binary;
 use jepsen_style_tests::run::sender::{Client, message};
@@ -28,7 +28,7 @@ fn a_cleartext_hop_a_late_erasure_and_an_outage_show_with_and_without_a_store() 
     let mut client = Client::connect_encrypted(1, &panel.nodes.smtp(1)).unwrap();
     client.transact("lab", &["bob@bolt.example"], &message("lab", 500)).id.unwrap();
     drop(client);
-    wait_for("a clean record", PATIENCE, || {
+    wait_for("a clean record", || {
         answer(&evidence_of(&panel, &bolt), "Erasure").starts_with("measured: 3 copies")
     });
     assert_has(&answer(&evidence_of(&panel, &acme), "TLS from senders"), &["no_data"]);
@@ -40,12 +40,10 @@ fn a_cleartext_hop_a_late_erasure_and_an_outage_show_with_and_without_a_store() 
     panel.nodes.pause(3, true);
     said(&panel, "route resume acme.example");
     let on_node_1 = || panel.api().clone().on(1).get(&format!("{}/evidence", acme.path)).json();
-    wait_for("the missing erasure", PATIENCE, || {
-        answer(&on_node_1(), "Erasure on every node").starts_with("not_met")
-    });
+    wait_for("the missing erasure", || answer(&on_node_1(), "Erasure on every node").starts_with("not_met"));
     panel.nodes.pause(3, false);
     panel.nodes.wait_healthy();
-    wait_for("the late erasure", PATIENCE, || answer(&on_node_1(), "Erasure").starts_with("not_met"));
+    wait_for("the late erasure", || answer(&on_node_1(), "Erasure").starts_with("not_met"));
 
     // Node 3 is alone twice, and refuses nothing at first: after the others die, and after its start.
     let began = Instant::now();
@@ -55,7 +53,7 @@ fn a_cleartext_hop_a_late_erasure_and_an_outage_show_with_and_without_a_store() 
     panel.nodes.start(3);
     std::thread::sleep(Duration::from_secs(OUTAGE_S / 2));
     (1..=2).for_each(|id| panel.nodes.start(id));
-    wait_for("a 250", PATIENCE, || (1..=3).any(|node| try_mail(&panel, node, "ann@acme.example").is_some()));
+    wait_for("a 250", || (1..=3).any(|node| try_mail(&panel, node, "ann@acme.example").is_some()));
     let down_s = began.elapsed().as_secs_f64();
     panel.nodes.wait_healthy();
     let check = |source: &str| {
@@ -192,11 +190,11 @@ fn mail_that_waits_or_is_put_off_shows() {
     try_mail(&panel, 1, "ann@bolt.example").unwrap();
     panel.turn_filter_on(&acme);
     std::fs::remove_file(panel.nodes.dir().join(STAND_IN)).unwrap();
-    wait_for("a 451", PATIENCE, || try_mail(&panel, 1, "ann@acme.example").is_none());
+    wait_for("a 451", || try_mail(&panel, 1, "ann@acme.example").is_none());
     let shows = |tenant, title, text: &str| answer(&evidence_of(&panel, tenant), title).contains(text);
-    wait_for("the 451 in the evidence", PATIENCE, || shows(&acme, "Availability", "had to be sent again"));
+    wait_for("the 451 in the evidence", || shows(&acme, "Availability", "had to be sent again"));
     assert!(shows(&acme, "Availability", "not_met") && !shows(&bolt, "Availability", "sent again"));
-    wait_for("the waiting mail", PATIENCE, || shows(&bolt, "Longest wait", "still waits"));
+    wait_for("the waiting mail", || shows(&bolt, "Longest wait", "still waits"));
     assert!(shows(
         &bolt,
         "Encryption at rest",
@@ -219,6 +217,6 @@ fn a_store_that_was_away_gets_the_whole_activity_of_a_removed_customer() {
     let count = |text: &str| {
         store.export(&panel.nodes, &acme.id).iter().filter(|it| it.to_string().contains(text)).count()
     };
-    wait_for("the last entry", PATIENCE, || count("Removed the domain") == 1);
+    wait_for("the last entry", || count("Removed the domain") == 1);
     assert_eq!(count("Searched the log"), 310);
 }

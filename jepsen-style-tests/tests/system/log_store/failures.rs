@@ -4,7 +4,7 @@ use std::process::Command;
 
 use jepsen_style_tests::bench::tenants::{ENTRY_TEXT, give_history};
 use jepsen_style_tests::machines::disk::SmallDisk;
-use jepsen_style_tests::panel::{PATIENCE, filter::STRANGER};
+use jepsen_style_tests::panel::filter::STRANGER;
 use jepsen_style_tests::run::log_store::LogStore;
 use jepsen_style_tests::run::nodes::{Nodes, binary};
 use jepsen_style_tests::tools::{files_contain, wait_for};
@@ -19,7 +19,7 @@ fn a_missing_key_or_program_stops_the_start_with_the_remedy() {
     let Some(store) = LogStore::prepare("vault", &[&nodes], "") else { return };
     for (edit, remedy) in [
         ("/^superuser/d", "age-keygen -pq -o superuser.key"),
-        ("s/\"age1/\"age1x/", "takes the public keys"),
+        ("s/\"age1/\"age1x/", "is no whole public key"),
         ("s/operator-vault/operator/", "--role logs"),
         ("1i archive = \".\"", "a directory of its own"),
         ("1i service_days = 3", "from 30 to 3653"),
@@ -55,7 +55,7 @@ fn the_search_outlives_the_journals_and_names_gaps_and_a_silent_store() {
     drop_journals(&mut panel);
     assert_has(&search(&panel, &acme, "")["gaps"].to_string(), &["The log archive did not answer"]);
     assert_has(&said(&panel, "logs status"), &["vault: FAILING", "does not answer"]);
-    wait_for("the warning", PATIENCE, || said(&panel, "status").contains("\"vault\" is failing"));
+    wait_for("the warning", || said(&panel, "status").contains("\"vault\" is failing"));
     panel.nodes.metrics(1).inspect(|it| assert_has(it, &["log_stores_failing 1"]));
     panel.superuser().browser.open(&format!("{}/retention", acme.path)).assert_text("Archiving is disturbed");
 
@@ -99,7 +99,7 @@ fn verify_names_each_damaged_file_and_a_new_disk_goes_on_from_the_archive() {
         store.export(&panel.nodes, &acme.id);
     }
     assert!(["store", "archive"].iter().all(|dir| !files_contain(&store.path(dir), b"AGE-SECRET-KEY")));
-    wait_for("the anchor", PATIENCE, || said(&panel, "audit").contains("logs manifest 2 "));
+    wait_for("the anchor", || said(&panel, "audit").contains("logs manifest 2 "));
     let file = store
         .shell(&format!("cp -a archive backup; cd archive; ls {}/* | head -1", acme.id))
         .trim()
@@ -191,7 +191,7 @@ fn a_store_leaves_its_reserve_free_warns_before_that_and_loses_no_row() {
     let sent = [relay(&panel, &["ann@acme.example"])];
     store.wait_status(&panel.nodes, "writing: only");
     free(14);
-    wait_for("its writes", PATIENCE, || !said(&panel, "logs status").contains("writing:"));
+    wait_for("its writes", || !said(&panel, "logs status").contains("writing:"));
     store.wait_status(&panel.nodes, "its disk: only");
     free(14);
     store.wait_working(&panel.nodes);

@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use jepsen_style_tests::panel::filter::without_rate_limit;
-use jepsen_style_tests::panel::{PATIENCE, Panel, Tenant};
+use jepsen_style_tests::panel::{Panel, Tenant};
 use jepsen_style_tests::run::log_store::LogStore;
 use jepsen_style_tests::run::nodes::binary;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{program, root, wait_for};
+use jepsen_style_tests::tools::{PATIENCE, program, root, wait_for, wait_within};
 use serde_json::json;
 
 use super::{deliveries, number_in, relay, start};
@@ -88,7 +88,7 @@ fn send_under_kills(
     std::thread::scope(|scope| {
         (0..12).for_each(|node| drop(scope.spawn(move || send(node))));
         for step in 1..10 {
-            wait_for("progress", 5 * PATIENCE, || done() >= count * step / 10);
+            wait_within("progress", 5 * PATIENCE, || done() >= count * step / 10);
             store.start();
             if step % 3 == 0 {
                 panel.nodes.kill(step as u64 / 3);
@@ -97,7 +97,7 @@ fn send_under_kills(
         }
     });
     panel.nodes.wait_healthy();
-    panel.nodes.wait_drained(5 * PATIENCE);
+    panel.nodes.wait_drained_within(5 * PATIENCE);
     accepted.into_inner().unwrap()
 }
 
@@ -212,7 +212,7 @@ fn a_store_that_is_killed_at_each_step_loses_and_doubles_no_row() {
                 .stdout(Stdio::null())
                 .spawn()
                 .unwrap();
-            wait_for("the kill or the export", PATIENCE, || {
+            wait_for("the kill or the export", || {
                 !store.is_running() || export.try_wait().unwrap().is_some()
             });
             if export.kill().and_then(|()| export.wait()).unwrap().success() {

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::panel::filter::{STRANGER, without_rate_limit};
-use jepsen_style_tests::panel::{PATIENCE, Panel, Tenant};
+use jepsen_style_tests::panel::{Panel, Tenant};
 use jepsen_style_tests::peers::log_servers::LogServer;
 use jepsen_style_tests::run::log_store::LogStore;
 use jepsen_style_tests::run::sender::{Client, message};
@@ -93,7 +93,7 @@ fn clickhouse_and_s3_give_the_same_search_and_archives_and_may_be_away() {
             assert!(client.finish(open).id.is_some())
         });
     }
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     let queries = [
         "q=",
         "q=JOANN@acme.example",
@@ -113,7 +113,7 @@ fn clickhouse_and_s3_give_the_same_search_and_archives_and_may_be_away() {
     assert_eq!(deliveries(&rows).len(), 901);
     let of_mail = rows.iter().filter(|it| it["layout"].is_string()).count().to_string();
     let wait_loaded = |index: &LogServer| {
-        wait_for("the index", PATIENCE, || {
+        wait_for("the index", || {
             index.sql(&format!("SELECT uniqExact(place) FROM holdfast.lines WHERE customer = '{}'", acme.id))
                 == of_mail
         });
@@ -143,17 +143,17 @@ fn clickhouse_and_s3_give_the_same_search_and_archives_and_may_be_away() {
     s3.start();
     panel.api().delete(&bolt.domain_path).assert_ok();
     said(&panel, &format!("logs retention {} --leave", bolt.id));
-    wait_for("S3", PATIENCE, || store.export_command(&panel.nodes, &bolt.id).status().unwrap().success());
+    wait_for("S3", || store.export_command(&panel.nodes, &bolt.id).status().unwrap().success());
     assert_eq!(deliveries(&store.export(&panel.nodes, &bolt.id)), [&*id]);
 
     // On the 30th day ClickHouse still has the customer's last rows.
     for (hours, gone) in [(30 * 24, &bolt), (32 * 24, &acme)] {
         set_clocks(&panel, hours);
         store.set_clock(hours);
-        wait_for("the destruction", PATIENCE, || {
+        wait_for("the destruction", || {
             said(&panel, &format!("logs destroy {}", bolt.id)).contains("are destroyed")
         });
-        wait_for("an empty index", PATIENCE, || {
+        wait_for("an empty index", || {
             ["lines", "names"].iter().all(|it| {
                 index
                     .sql(&format!("SELECT day FROM holdfast.{it} WHERE customer = '{}' LIMIT 1", gone.id))

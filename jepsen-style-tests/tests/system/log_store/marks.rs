@@ -1,6 +1,5 @@
 //! Operators' marks and the roles `monitor` and `logs`, beside a restricted customer.
 
-use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::run::log_store::shell;
 use jepsen_style_tests::run::nodes::binary;
 use jepsen_style_tests::run::sender::{Client, message};
@@ -17,7 +16,7 @@ fn only_marked_operators_see_a_customer_and_each_look_is_recorded() {
     let (panel, acme, bolt) = start(&|_, text| text);
     let dir = panel.nodes.dir();
     panel.api().patch(&acme.path, json!({ "restricted": true })).assert_ok();
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     panel.server.set_down(true);
     Client::connect(1, &panel.nodes.smtp(1)).unwrap().transact(
         "lab",
@@ -37,7 +36,7 @@ fn only_marked_operators_see_a_customer_and_each_look_is_recorded() {
     let metrics = |cert: &str| {
         shell(&dir.join("pki"), &format!("curl -s --cacert ca.crt --cert {cert} https://{admin}/metrics"))
     };
-    wait_for("a series with the domain", PATIENCE, || {
+    wait_for("a series with the domain", || {
         ["acme.example", "relay.example"].iter().all(|it| metrics("operator-home.pem").contains(it))
     });
     assert_has(&by("abroad", "queue list"), &["ann@acme.example"]);
@@ -62,7 +61,7 @@ fn only_marked_operators_see_a_customer_and_each_look_is_recorded() {
 
     shell(dir, "sed -i '/^\\[admin\\]/a us_persons_only = true' node-?.toml");
     (1..=3).for_each(|id| assert!(signal("HUP", panel.nodes.pid(id).unwrap())));
-    wait_for("the setting", PATIENCE, || {
+    wait_for("the setting", || {
         answer(&evidence_of(&panel, &acme), "US persons only").starts_with("configured: 3 of 3")
     });
     for words in ["status", "queue list", "trace ann@acme.example", "logs retention", "customer usage"] {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use jepsen_style_tests::panel::{PATIENCE, Panel, Tenant};
+use jepsen_style_tests::panel::{Panel, Tenant};
 use jepsen_style_tests::run::log_store::LogStore;
 use jepsen_style_tests::tools::{faketime, files_contain, wait_for};
 use serde_json::json;
@@ -55,7 +55,7 @@ fn each_period_ends_on_its_day_and_a_wrong_clock_deletes_nothing() {
     let state = || [in_journal(), found(), has("clear", &acme), has("archive", &acme)];
     let expect = |day, hour, wanted| {
         go_to(day, hour);
-        wait_for(&format!("{wanted:?} on day {day}, after {:?}", state()), PATIENCE, || state() == wanted);
+        wait_for(&format!("{wanted:?} on day {day}, after {:?}", state()), || state() == wanted);
     };
     // Rows become files at the start of the next hour, so the store must have them an hour before.
     go_to(0, 21);
@@ -93,7 +93,7 @@ fn each_period_ends_on_its_day_and_a_wrong_clock_deletes_nothing() {
     ["acme.example", &bolt.id]
         .iter()
         .for_each(|it| drop(said(&panel, &format!("logs retention {it} --lift-hold"))));
-    wait_for("the deletion", PATIENCE, || !has("archive", &acme));
+    wait_for("the deletion", || !has("archive", &acme));
 
     assert_has(&destroy(), &["no export"]);
     let rows = store.export(&panel.nodes, &bolt.id);
@@ -127,7 +127,7 @@ fn an_archived_day_keeps_two_files_and_each_row_once() {
     let date = search(&panel, &acme, "")["items"][0]["time"].as_str().unwrap()[..10].to_string();
     let wait_files = |has_them: &dyn Fn(&str) -> bool| {
         let list = format!("ls store/clear/{}/{date} || true", acme.id);
-        wait_for("the day's files", PATIENCE, || has_them(&store.shell(&list)));
+        wait_for("the day's files", || has_them(&store.shell(&list)));
     };
     store.wait_working(&panel.nodes);
     go_to(6);
@@ -164,7 +164,7 @@ fn one_customers_missing_key_holds_up_no_other_archive() {
     store.wait_status(&panel.nodes, &format!("the days of {}", acme.id));
     set_clocks(&panel, 50);
     store.set_clock(50);
-    wait_for("the other's archive", PATIENCE, || store.path(&format!("store/archive/{}", bolt.id)).is_dir());
+    wait_for("the other's archive", || store.path(&format!("store/archive/{}", bolt.id)).is_dir());
     assert_eq!(deliveries(&store.export(&panel.nodes, &bolt.id)), ids[1..]);
 
     // A new disk takes the key from the archive, and fetches only the days that were left out.
@@ -189,7 +189,7 @@ fn a_new_disk_fetches_the_rest_of_a_day_that_was_archived_while_no_node_answered
     (1..=3).for_each(|id| assert_eq!(panel.nodes.stop(id), Some(0)));
     store.set_clock(50);
     store.start();
-    wait_for("a manifest", PATIENCE, || store.path("store/manifests/vault/00000001.json").exists());
+    wait_for("a manifest", || store.path("store/manifests/vault/00000001.json").exists());
     store.kill();
     store.shell("mv store lost; mkdir store; mv lost/archive store");
     store.set_clock(0);

@@ -1,7 +1,7 @@
 //! After a restore, the store lists the changes that the backup lacks.
 
+use jepsen_style_tests::panel::REJECTIONS_LEVEL;
 use jepsen_style_tests::panel::smarthost::Submitter;
-use jepsen_style_tests::panel::{PATIENCE, REJECTIONS_LEVEL};
 use jepsen_style_tests::run::log_store::LogStore;
 use jepsen_style_tests::tools::wait_for;
 use serde_json::json;
@@ -21,7 +21,7 @@ fn a_restored_cluster_defers_a_newer_mailbox_and_the_store_names_it() {
     said(&panel, &format!("backup {file}"));
     panel.api().post(&format!("{}/mailboxes", acme.domain_path), json!({ "addresses": ["kim"] })).assert_ok();
     panel.nodes.route("late.example", panel.server.address());
-    wait_for("the store's copy", PATIENCE, || said(&panel, "logs changes --since 1h").contains("kim"));
+    wait_for("the store's copy", || said(&panel, "logs changes --since 1h").contains("kim"));
 
     store.kill();
     panel.nodes.kill_all();
@@ -46,5 +46,5 @@ fn a_restored_cluster_defers_a_newer_mailbox_and_the_store_names_it() {
     assert_eq!(reply(), 451);
     panel.api().get("/cluster").assert_text("restore is unfinished");
     said(&panel, "restore --finish");
-    wait_for("a refusal", PATIENCE, || reply() == 550);
+    wait_for("a refusal", || reply() == 550);
 }

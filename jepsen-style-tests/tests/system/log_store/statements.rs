@@ -1,7 +1,7 @@
 //! The evidence's statements on settings and archives follow the world when that changes.
 
 use aws_lc_rs::digest::{SHA256, digest};
-use jepsen_style_tests::panel::{PATIENCE, Panel, Tenant};
+use jepsen_style_tests::panel::{Panel, Tenant};
 use jepsen_style_tests::run::log_store::{LogStore, shell};
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::tools::{faketime, secret, wait_for};
@@ -18,7 +18,7 @@ fn assert_follows(panel: &Panel, tenant: &Tenant, title: &str, change: impl FnOn
     let before = read();
     assert!(!before.contains(words), "{before}");
     change();
-    wait_for(&format!("\"{words}\" in place of {before}"), PATIENCE, || read().contains(words));
+    wait_for(&format!("\"{words}\" in place of {before}"), || read().contains(words));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn each_statement_on_people_and_domains_follows_its_change() {
     };
     let before = head();
     said(&panel, "route pause acme.example --because move");
-    wait_for("the chain's new head", PATIENCE, || {
+    wait_for("the chain's new head", || {
         let head = head();
         head != before && answer(&evidence_of(&panel, &acme), "Audit log").contains(&head)
     });
@@ -93,7 +93,7 @@ fn a_node_with_other_settings_shows_in_each_statement_on_all_nodes() {
         r#"sed -i -e '/^erase_within/s/3s/1m/' -e '/^\[storage\]/a key_file = "at-rest.key"' node-3.toml"#,
     );
     panel.nodes.start(3);
-    wait_for("the node", PATIENCE, || answers(&panel).contains("of 3 nodes"));
+    wait_for("the node", || answers(&panel).contains("of 3 nodes"));
     assert_has(
         &answers(&panel),
         &["Time allowed: not_met", "Versions and settings: not_met", "at rest: not_met: 1 of 3 nodes"],
@@ -117,7 +117,7 @@ fn a_message_under_one_power_label_is_not_on_two_machines() {
     let (mut panel, acme, _) = start(&|_, text| text);
     relay(&panel, &["ann@acme.example"]);
     let read = |panel: &Panel| answer(&evidence_of(panel, &acme), "Two machines");
-    wait_for("the message", PATIENCE, || read(&panel).contains("1 of 1"));
+    wait_for("the message", || read(&panel).contains("1 of 1"));
     assert_has(&read(&panel), &["not_met", "run on one machine"]);
     let evidence = evidence_of(&panel, &acme);
     let labels = part(&evidence, "lists", "Copies at acceptance")["rows"][0][1].as_str().unwrap();
@@ -166,7 +166,7 @@ fn an_audit_log_that_was_altered_in_a_backup_is_broken() {
     shell(nodes.dir(), "rm -r data/*; mkdir -m 700 data/node-1 data/node-2 data/node-3");
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
-    let restored = nodes.insist(&["restore", path, "--yes"]);
+    let restored = nodes.insist(&["restore", path, "--yes", "--unencrypted"]);
     assert!(restored.status.success(), "{restored:?}");
     assert_has(&answer(&evidence_of_service(&nodes), "Audit log"), &["not_met", "is broken"]);
 }

@@ -38,7 +38,7 @@ fn edit(nodes: &Nodes, id: u64, from: &str, to: &str) {
 }
 
 fn wait_log(nodes: &Nodes, id: u64, words: &str) {
-    wait_for(words, TIMEOUT, || nodes.stderr(id).contains(words));
+    wait_for(words, || nodes.stderr(id).contains(words));
 }
 
 #[test]
@@ -103,7 +103,6 @@ fn a_node_moves_and_is_relabelled_under_its_id() {
     let warnings = || nodes.status().unwrap()["warnings"].as_array().unwrap().clone();
     wait_for(
         "one warning",
-        TIMEOUT,
         || matches!(&warnings()[..], [only] if only.as_str().unwrap().contains("does not name 127.0.0.9")),
     );
     let renew = printed.lines().find_map(|line| line.strip_prefix("  holdfast ")).unwrap();
@@ -119,8 +118,8 @@ fn a_node_moves_and_is_relabelled_under_its_id() {
         let client = Client::connect(leader, &nodes.smtp(leader));
         client.is_ok_and(|mut client| client.transact("m", &["r"], &message("m", 500)).outcome == Outcome::Ok)
     };
-    wait_for("a 250", TIMEOUT, || accepts(&nodes));
-    wait_for("the label in the mail log", TIMEOUT, || {
+    wait_for("a 250", || accepts(&nodes));
+    wait_for("the label in the mail log", || {
         nodes
             .maillog(leader)
             .lines()
@@ -129,7 +128,7 @@ fn a_node_moves_and_is_relabelled_under_its_id() {
     run(&nodes, &format!("cluster update {moved} --power {power} --force")).unwrap();
     assert!(!accepts(&nodes), "both running nodes are on one power feed");
     run(&nodes, &format!("cluster update {moved} --power other")).unwrap();
-    wait_for("a 250 again", TIMEOUT, || accepts(&nodes));
+    wait_for("a 250 again", || accepts(&nodes));
 }
 
 #[test]
@@ -152,7 +151,10 @@ fn p1_one_archive_and_the_printed_commands_replace_a_node() {
         String::from_utf8(Command::new("tar").args(args).current_dir(nodes.dir()).output().unwrap().stdout)
             .unwrap()
     };
-    assert_eq!(tar(&["xvf", "node-4.tar"]), "node-4.toml\npki/ca.crt\npki/node-4.crt\npki/node-4.key\n");
+    assert_eq!(
+        tar(&["xvf", "node-4.tar"]),
+        "node-4.toml\npki/ca.crt\npki/node-4.crt\npki/node-4.key\npki/at-rest-node-4.key\n"
+    );
 
     // Another machine gets the same ports, on its own address.
     run(&nodes, "node new 5 --host 127.0.0.5 --power E --network 5").unwrap();
@@ -167,7 +169,7 @@ fn p1_one_archive_and_the_printed_commands_replace_a_node() {
     assert_eq!(nodes.wait_healthy()["nodes"][2]["placement"]["power"], "C");
     nodes.kill(1);
     customer.set_down(false);
-    wait_for("the waiting message", TIMEOUT, || customer.count() > 0);
+    wait_for("the waiting message", || customer.count() > 0);
     judge(&[sent], &customer.taken()).assert_good();
     nodes.start(3);
     wait_log(&nodes, 3, "this node was removed from the cluster");

@@ -47,7 +47,7 @@ fn user(name: &str) -> String {
 
 /// Starts the nodes with an at-rest key, relay clients, users and credentials.
 fn start_configured(nodes: &mut Nodes) {
-    secret(&nodes.dir().join("at-rest.key"), &"5a".repeat(32));
+    nodes.add_at_rest_keys();
     secret(&nodes.dir().join("users"), &user("ann"));
     secret(&nodes.dir().join("credentials"), CREDENTIALS);
     for id in 1..=3 {
@@ -57,7 +57,6 @@ fn start_configured(nodes: &mut Nodes) {
         );
         edit(nodes, id, "[admin]\n", &listener);
         edit(nodes, id, "[smtp]\n", "[smtp]\nrelay_networks = [\"127.0.0.0/8\"]\nreverse_dns = false\n");
-        edit(nodes, id, "[storage]\n", "[storage]\nkey_file = \"at-rest.key\"\n");
         edit(nodes, id, "[delivery]\n", "[delivery]\ncredentials = \"credentials\"\n");
         nodes.start(id);
     }
@@ -77,7 +76,7 @@ fn start_installed(machine: &Path) -> Process {
     let mut command = Command::new(binary());
     command.arg("run").arg("--config").arg(machine.join("node.toml"));
     let node = Process(command.stdout(Stdio::null()).stderr(File::create(&log).unwrap()).spawn().unwrap());
-    wait_for("the new node to wait", TIMEOUT, || {
+    wait_for("the new node to wait", || {
         fs::read_to_string(&log).unwrap().contains("waiting for `holdfast cluster add 4`")
     });
     node
@@ -147,7 +146,7 @@ fn p1_the_runbook_replaces_a_node_as_it_stands() {
 
     nodes.kill(1);
     customer.set_down(false);
-    wait_for("both messages", TIMEOUT, || customer.count() >= 2);
+    wait_for("both messages", || customer.count() >= 2);
     judge(&[before, after], &customer.taken()).assert_good();
     // The operator's file now names no node that runs.
     nodes.kill(2);
@@ -179,7 +178,7 @@ fn p3_a_node_whose_settings_drift_gets_no_mail_unless_forced() {
     secret(&nodes.dir().join("other-users"), &user("bob"));
     secret(&nodes.dir().join("other-credentials"), &CREDENTIALS.replace("password", "old"));
     edit(&nodes, 4, "= \"credentials\"", "= \"other-credentials\"");
-    edit(&nodes, 4, "key_file = \"at-rest.key\"", "");
+    fs::remove_file(nodes.dir().join("pki/at-rest-node-4.key")).unwrap();
     edit(&nodes, 4, "relay_networks = [\"127.0.0.0/8\"]", "");
     nodes.start(4);
     wait_log(&nodes, 4, "waiting for `holdfast cluster add 4`");
@@ -199,12 +198,12 @@ fn p3_a_node_whose_settings_drift_gets_no_mail_unless_forced() {
     assert!(!files_contain(&nodes.data(4), b"canary-"));
 
     run(&nodes, &format!("{add} --force")).unwrap();
-    wait_for("the mail in the clear", TIMEOUT, || files_contain(&nodes.data(4), b"canary-"));
+    wait_for("the mail in the clear", || files_contain(&nodes.data(4), b"canary-"));
     nodes.wait_open(4);
     let status = || run(&nodes, "status").unwrap();
     assert!(status().contains(credentials) && !status().contains("canary"), "{}", status());
     secret(&nodes.dir().join("other-credentials"), &format!("# the same entries\n{CREDENTIALS}"));
     assert!(signal("HUP", nodes.pid(4).unwrap()));
-    wait_for("equal credentials", TIMEOUT, || !status().contains(credentials));
+    wait_for("equal credentials", || !status().contains(credentials));
     assert!(status().contains(users));
 }

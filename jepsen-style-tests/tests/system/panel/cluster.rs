@@ -1,6 +1,6 @@
 //! The cluster page through outages, a drill and the loss of the quorum.
 
-use jepsen_style_tests::panel::{Browser, PATIENCE, Panel, Response};
+use jepsen_style_tests::panel::{Browser, Panel, Response};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
@@ -14,7 +14,7 @@ fn send(panel: &Panel, recipients: &[&str]) {
 /// Waits for a cluster page with this verdict and this text.
 fn page_with(browser: &Browser, verdict: &str, text: &str) -> Response {
     let mut found = None;
-    wait_for(&format!("`{verdict}` with `{text}`"), PATIENCE, || {
+    wait_for(&format!("`{verdict}` with `{text}`"), || {
         let page = browser.open("/cluster").assert_ok();
         found = Some(page).filter(|page| page.text_of("verdict") == verdict && page.text().contains(text));
         found.is_some()
@@ -70,7 +70,7 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     administrator.open("/cluster").assert_status(403);
     // A domain's page shows an attempt only once a background job has recorded it.
     let domain_page = || administrator.open(&clinic.domain_path);
-    wait_for("the failed attempt", PATIENCE, || domain_page().text().contains("has been unreachable"));
+    wait_for("the failed attempt", || domain_page().text().contains("has been unreachable"));
     domain_page().assert_text("2 messages are safe with us");
 
     servers[0].set_down(false);

@@ -4,10 +4,9 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 
 use jepsen_style_tests::machines::network;
-use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::peers::scanners::program_folder;
 use jepsen_style_tests::run::nodes::binary;
-use jepsen_style_tests::tools::{program, programs, signal, wait_for};
+use jepsen_style_tests::tools::{PATIENCE, program, programs, signal, wait_for, wait_within};
 use serde_json::Value;
 
 /// The demonstration, in a process group of its own.
@@ -58,7 +57,7 @@ fn visit(scanners: Option<std::path::PathBuf>) {
         Demo(command.stdout(file.try_clone().unwrap()).stderr(file).process_group(0).spawn().unwrap());
     let printed = || std::fs::read_to_string(&log).unwrap();
     let mut tour = Value::Null;
-    wait_for("the links", 3 * PATIENCE, || {
+    wait_within("the links", 3 * PATIENCE, || {
         assert!(demo.0.try_wait().unwrap().is_none(), "{}", printed());
         tour = serde_json::from_str(printed().lines().nth(1).unwrap_or_default()).unwrap_or_default();
         tour.is_object()
@@ -98,7 +97,7 @@ fn visit(scanners: Option<std::path::PathBuf>) {
         assert!(customers.contains("Example Clinic"), "{customers}");
         assert_eq!(customers.contains("Example Aerospace"), sees_restricted);
     }
-    wait_for("the trickle in the plot", PATIENCE, || open("/cluster").contains("bar series-1"));
+    wait_for("the trickle in the plot", || open("/cluster").contains("bar series-1"));
     for _ in ["first visit", "after a logout"] {
         let start = curl(&[text("/accounts/customer/link")]);
         assert!(start.contains("4 of 5 steps done for clinic.example"), "{start}");
@@ -111,7 +110,7 @@ fn visit(scanners: Option<std::path::PathBuf>) {
     let ask = |words: &[&str]| {
         Command::new(binary()).args(words).args(["--config", text("/config")]).output().unwrap()
     };
-    wait_for("the signed mail", PATIENCE, || {
+    wait_for("the signed mail", || {
         let story = String::from_utf8(ask(&["trace", text("/signed")]).stdout).unwrap();
         story.contains("._domainkey.clinic.example") && story.contains("Handed off for 1")
     });
@@ -128,17 +127,17 @@ fn visit(scanners: Option<std::path::PathBuf>) {
                 )
             })
         };
-        wait_for("a mailed link", PATIENCE, || find().is_some());
+        wait_for("a mailed link", || find().is_some());
         format!("{part}{}", find().unwrap())
     };
     mailed("/link/");
     if scanners.is_some() {
         post(&mailed("/q/"), &mailed("/q/"), "&act=deliver");
-        wait_for("the recovered mail", PATIENCE, || printed().contains("delivered from the quarantine"));
+        wait_for("the recovered mail", || printed().contains("delivered from the quarantine"));
     }
 
     assert!(demo.signal("INT"));
-    wait_for("the demo's end", PATIENCE, || demo.0.try_wait().unwrap().is_some());
+    wait_for("the demo's end", || demo.0.try_wait().unwrap().is_some());
     assert!(demo.0.wait().unwrap().success(), "{}", printed());
     assert!(!demo.signal("0") && !files.exists());
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
-use jepsen_style_tests::panel::{Browser, PATIENCE, Panel, Response, Tenant};
+use jepsen_style_tests::panel::{Browser, Panel, Response, Tenant};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{free_port, program, wait_for};
@@ -67,7 +67,7 @@ impl World {
             command.current_dir(self.panel.nodes.dir().join("pki"));
             command.args(["-sf", "--cacert", "ca.crt", "--cert", "operator.pem"]);
             command.arg(format!("https://127.0.0.1:{port}/metrics"));
-            wait_for(&format!("the alarms {expected:?}"), PATIENCE, || {
+            wait_for(&format!("the alarms {expected:?}"), || {
                 let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
                 let alarms = text.lines().filter_map(|line| line.strip_prefix("holdfast_domain_refused"));
                 !text.is_empty() && alarms.eq(expected.iter().copied())
@@ -81,7 +81,7 @@ impl World {
     }
 
     fn wait_count(&self, status: &str, count: usize) {
-        wait_for(&format!("{count} times {status}"), PATIENCE, || self.count(status) >= count);
+        wait_for(&format!("{count} times {status}"), || self.count(status) >= count);
     }
 
     /// Waits for `state` with `waiting` recipients, and holds every page and node against it.
@@ -89,7 +89,7 @@ impl World {
     fn expect(&self, state: &str, waiting: u64, words: &str) {
         let api = self.panel.api();
         let mut status = Value::Null;
-        wait_for(&format!("{state} with {waiting} waiting and `{words}`"), PATIENCE, || {
+        wait_for(&format!("{state} with {waiting} waiting and `{words}`"), || {
             status = api.get(&self.path("")).json()["status"].take();
             status["state"] == state && status["waiting"] == waiting && status.to_string().contains(words)
         });
@@ -161,7 +161,7 @@ fn mail_waits_for_a_server_that_refuses_addresses_that_it_took() {
     for (n, (command, reply)) in
         (1..).zip([("RCPT", UNKNOWN), ("MAIL", DENIED), ("GREETING", "554 5.7.0 go away")])
     {
-        wait_for("idle connections to end", PATIENCE, || server.is_idle());
+        wait_for("idle connections to end", || server.is_idle());
         server.set_refusal(command, Some(reply));
         world.send(&["bob", "ann", "cy"]);
         world.expect("refusing", 3, reply);
@@ -204,7 +204,7 @@ fn a_repair_amid_a_transaction_or_its_probe_bounces_nothing() {
         server.set_refusal(command, Some(DENIED));
         server.relent_after(step);
         world.send(&["bob"]);
-        wait_for("a result", PATIENCE, || panel.mails("bob@").len() > n || world.count("bounced") > 0);
+        wait_for("a result", || panel.mails("bob@").len() > n || world.count("bounced") > 0);
         assert_eq!(world.count("bounced"), 0, "{command} was refused {step} times");
     }
 
@@ -243,10 +243,10 @@ fn a_refusing_server_raises_an_alarm_for_customers_and_for_routes_that_wait() {
     nodes.route_bouncing("plain.example", server.address());
     nodes.route(".asks.example", server.address());
     world.send(&["ann@plain.example", "ann@a.asks.example", "ann"]);
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
     server.set_refusal("RCPT", Some(DENIED));
     world.send(&["bob@plain.example", "bob@b.asks.example"]);
-    wait_for("a bounce and a deferral", PATIENCE, || {
+    wait_for("a bounce and a deferral", || {
         let logs = world.panel.logs();
         let has = |to, status| logs.lines().any(|line| line.contains(to) && line.contains(status));
         has("to=<bob@plain", "status=bounced") && has("to=<bob@b.asks", "status=deferred")
@@ -259,7 +259,7 @@ fn a_refusing_server_raises_an_alarm_for_customers_and_for_routes_that_wait() {
     server.set_refusal("RCPT", None);
     world.send(&["cy@b.asks.example", "ann"]);
     world.wait_alarms(&curl, &[]);
-    wait_for("the mail that waited", PATIENCE, || server.count() == 4);
+    wait_for("the mail that waited", || server.count() == 4);
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn a_relay_that_refuses_is_saved_only_when_confirmed_while_mail_waits() {
     // A server that is only down stops no change. One that lacks the mailboxes does.
     set(panel, &world.acme, &server(panel), "opportunistic").assert_ok();
     world.expect("unreachable", 10, "has been unreachable since");
-    wait_for("the last attempt at the other server", PATIENCE, || world.other.is_idle());
+    wait_for("the last attempt at the other server", || world.other.is_idle());
     world.other.set_refusal("RCPT", None);
     for local in ["ann", "bob"] {
         world.other.set_refusal(&format!("RCPT TO:<{local}@"), Some(UNKNOWN));
@@ -316,7 +316,7 @@ fn a_good_check_or_a_test_mail_releases_the_waiting_mail() {
         for (command, reply, state) in
             [("RCPT", "450 4.2.0 busy", "delayed"), ("GREETING", "421 4.3.2 down", "unreachable")]
         {
-            wait_for("idle connections to end", PATIENCE, || server.is_idle());
+            wait_for("idle connections to end", || server.is_idle());
             server.set_refusal(command, Some(reply));
             world.send(&["ann", "ann"]);
             world.expect(state, 2, reply);

@@ -1,6 +1,6 @@
 //! Tests of claiming, proving, assigning and removing domains.
 
-use jepsen_style_tests::panel::{PATIENCE, Panel, Request, Response};
+use jepsen_style_tests::panel::{Panel, Request, Response};
 use jepsen_style_tests::peers::knot::Knot;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::sender::Client;
@@ -18,7 +18,7 @@ fn rcpt(panel: &Panel, address: &str) -> Option<(Client, u16)> {
 /// Waits until node 2 answers RCPT with `code`, and returns that session.
 pub(super) fn wait_rcpt(panel: &Panel, address: &str, code: u16) -> Client {
     let mut session = None;
-    wait_for(&format!("{code} for {address}"), PATIENCE, || {
+    wait_for(&format!("{code} for {address}"), || {
         session = rcpt(panel, address).filter(|(_, reply)| *reply == code);
         session.is_some()
     });
@@ -159,7 +159,7 @@ fn removal_loses_and_misdirects_no_mail(panel: &Panel) {
     api.put(&format!("{path}/mailboxes"), json!({ "addresses": ["early", "late"] })).assert_ok();
     panel.nodes.route(&tenant.domain, &format!("127.0.0.1:{}", free_port()));
     finish_mail(wait_rcpt(panel, "early@leaving.example", 250));
-    wait_for("Start to notice the stuck mail, and to name all nodes as MX", PATIENCE, || {
+    wait_for("Start to notice the stuck mail, and to name all nodes as MX", || {
         let checks = api.get(&format!("{path}/checks")).json();
         checks["relay"]["state"] == "problem" && checks["mx_records"][2].is_object()
     });
@@ -172,7 +172,7 @@ fn removal_loses_and_misdirects_no_mail(panel: &Panel) {
 
     panel.nodes.route(&tenant.domain, panel.server.address());
     panel.wait_mail("early", 0);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     panel.dns.set(&tenant.domain, "MX", &["10 mail.leaving.example"]);
     admin.submit(form).assert_text("Removed leaving.example");
     wait_rcpt(panel, "early@leaving.example", 550);
@@ -211,9 +211,7 @@ fn a_proof_is_read_at_the_zones_own_server_if_the_guard_allows_it() {
         panel.dns.set(&format!("ns.{zone}"), "A", &[address]);
         let path = panel.unproven_customer(zone, &format!("mail.{zone}"), false).domain_path;
         panel.superuser().browser.open(&path).assert_text("no TXT record");
-        wait_for("the outcome of the proof", PATIENCE, || {
-            publish_and_prove(&panel, &own, &path).status == status
-        });
+        wait_for("the outcome of the proof", || publish_and_prove(&panel, &own, &path).status == status);
         assert_eq!(own.questions().is_empty(), status == 409);
     }
 }
@@ -239,7 +237,7 @@ fn a_proof_that_fails_dnssec_does_not_count() {
     std::fs::write(panel.nodes.config(1), file).unwrap();
     panel.nodes.stop(1);
     panel.nodes.start(1);
-    wait_for("the panel of node 1", PATIENCE, || {
+    wait_for("the panel of node 1", || {
         panel.endpoint.try_send(Request::new("GET", "/health")).is_ok_and(|answer| answer.status == 200)
     });
     let [signed, plain, forged] = paths.map(|path| panel.api().post(&format!("{path}/proof"), Value::Null));

@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 
 use jepsen_style_tests::machines::network;
-use jepsen_style_tests::panel::{PATIENCE, Panel, html};
+use jepsen_style_tests::panel::{Panel, html};
 use jepsen_style_tests::peers::postfix::Postfix;
-use jepsen_style_tests::tools::{program, programs, wait_for};
+use jepsen_style_tests::tools::{PATIENCE, program, programs, wait_for};
 use serde_json::{Value, json};
 use socket2::{Domain, Socket, Type};
 
@@ -24,7 +24,7 @@ fn start() -> Panel {
 
 fn wait_for_addresses(panel: &Panel, expected: &str) -> Value {
     let mut egress = Value::Null;
-    wait_for(expected, PATIENCE, || {
+    wait_for(expected, || {
         egress = panel.api_with("").get("/egress").json();
         let listed =
             egress["addresses"].as_array().into_iter().flatten().map(|it| it["address"].as_str().unwrap());
@@ -61,7 +61,7 @@ fn add_node(panel: &mut Panel) {
     std::fs::write(panel.nodes.config(4), text).unwrap();
     panel.nodes.start(4);
     let add: Vec<&str> = new["commands"][0].as_str().unwrap().split(' ').skip(1).chain(["--force"]).collect();
-    wait_for("node 4 to join", PATIENCE, || panel.nodes.ask(&add).status.success());
+    wait_for("node 4 to join", || panel.nodes.ask(&add).status.success());
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jepsen_style_tests::panel::{Api, PATIENCE, Panel, RESELLERS_LEVEL, Tenant};
+use jepsen_style_tests::panel::{Api, Panel, RESELLERS_LEVEL, Tenant};
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
@@ -63,28 +63,28 @@ fn the_feed_neither_skips_nor_repeats_and_names_what_is_late_or_lost() {
         reader.read(node);
     }
     send(&panel, 2, "nobody@acme.example").unwrap_err();
-    wait_for("the events", PATIENCE, || reader.read(1).count("event", "accepted") == 30);
+    wait_for("the events", || reader.read(1).count("event", "accepted") == 30);
 
     send(&panel, 3, "ann@acme.example").unwrap();
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     panel.nodes.stop(3);
-    wait_for("the delay", PATIENCE, || reader.read(1).count("kind", "delay") > 0);
+    wait_for("the delay", || reader.read(1).count("kind", "delay") > 0);
     assert_eq!(reader.count("event", "accepted"), 30);
     panel.nodes.start(3);
-    wait_for("the late event", PATIENCE, || reader.read(2).count("event", "accepted") == 31);
-    wait_for("the activity", PATIENCE, || json!(reader.read(1).lines).to_string().contains("Acme Clinic"));
+    wait_for("the late event", || reader.read(2).count("event", "accepted") == 31);
+    wait_for("the activity", || json!(reader.read(1).lines).to_string().contains("Acme Clinic"));
     let counts = [("event", "refused"), ("event", "delivery_attempt"), ("kind", "gap")];
     assert_eq!(counts.map(|(field, value)| reader.count(field, value)), [1, 31, 0], "{:#?}", reader.lines);
     assert!(!json!(reader.lines).to_string().contains("other.example"));
 
     // A reader who begins earlier gets the same mail.
     let mut late = Reader::new(&api, &acme, "since=2020-01-01T00:00:00Z");
-    wait_for("the same events", PATIENCE, || late.read(3).count("event", "accepted") == 31);
+    wait_for("the same events", || late.read(3).count("event", "accepted") == 31);
 
     // A crash can lose the journal's last moments.
     panel.nodes.kill(3);
     panel.nodes.start(3);
-    wait_for("the gap", PATIENCE, || reader.read(1).count("kind", "gap") > 0);
+    wait_for("the gap", || reader.read(1).count("kind", "gap") > 0);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn the_log_has_directions_and_its_csv_no_formula() {
     let csv = |query: &str| panel.api().get(&format!("{}/logs.csv?{query}", acme.path)).assert_ok().body;
     let rows =
         [",outgoing,ann@acme.example,bob@far.example,", ",incoming,'=2*3@far.example,ann@acme.example,"];
-    wait_for("both rows", PATIENCE, || rows.iter().all(|row| csv("").replace('"', "").contains(row)));
+    wait_for("both rows", || rows.iter().all(|row| csv("").replace('"', "").contains(row)));
     let outgoing = csv("direction=outgoing");
     assert_has(&outgoing, &["Time,Direction,", "bob@far.example"]);
     assert!(!outgoing.contains("=2*3"));
@@ -118,5 +118,5 @@ fn a_reader_learns_of_a_restore() {
     (1..=3).for_each(|id| panel.nodes.start(id));
     panel.nodes.wait_level(RESELLERS_LEVEL);
     assert!(panel.nodes.insist(&["restore", &file, "--yes"]).status.success());
-    wait_for("the gap", PATIENCE, || reader.read(1).count("of", "activity") > 0);
+    wait_for("the gap", || reader.read(1).count("of", "activity") > 0);
 }

@@ -1,7 +1,7 @@
 //! The history of activity and counts, once it is packed.
 
 use jepsen_style_tests::kept;
-use jepsen_style_tests::panel::{PARTITIONS_LEVEL, PATIENCE, Panel};
+use jepsen_style_tests::panel::{PARTITIONS_LEVEL, Panel};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::tools::{faketime, wait_for};
 use serde_json::{Value, json};
@@ -33,14 +33,14 @@ fn activity_and_usage_read_the_same_once_they_are_packed_and_after_a_restart() {
             .and_then(|all| all.last())
             .map_or(Value::Null, |it| it["delivered"].clone())
     };
-    wait_for("the count", PATIENCE, || oldest_month() == 1);
+    wait_for("the count", || oldest_month() == 1);
     let changes = || api.get(&format!("{}/activity?kind=change&limit=50", acme.path)).assert_ok().json();
     let before = changes();
     let bytes = history_bytes(&panel);
     assert_eq!(before["items"].as_array().unwrap().len(), 50);
 
     set_clocks(&panel, 32 * 24);
-    wait_for("the packing", PATIENCE, || history_bytes(&panel) < bytes / 4);
+    wait_for("the packing", || history_bytes(&panel) < bytes / 4);
     panel.nodes.kill_all();
     (1..=3).for_each(|id| panel.nodes.start(id));
     panel.nodes.wait_healthy();

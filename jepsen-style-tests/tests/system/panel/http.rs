@@ -5,8 +5,8 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use jepsen_style_tests::panel::{Endpoint, HOST, ORIGIN, PATIENCE, Panel, Request, Tenant};
-use jepsen_style_tests::tools::{program, signal, wait_for};
+use jepsen_style_tests::panel::{Endpoint, HOST, ORIGIN, Panel, Request, Tenant};
+use jepsen_style_tests::tools::{PATIENCE, program, signal, wait_for};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: &str = "application/json";
@@ -232,7 +232,7 @@ fn the_panel_follows_renewed_and_reloaded_certificates() {
     assert_eq!(served(), renewed);
     reload("panel.key");
     let own = pem(run("x509 -in panel.crt"));
-    wait_for("the panel's own certificate", PATIENCE, || served() == own);
+    wait_for("the panel's own certificate", || served() == own);
     assert!(String::from_utf8_lossy(&panel.nodes.ask(&["pki", "status"]).stdout).contains("node 1 panel"));
 }
 
@@ -250,13 +250,13 @@ fn tcp(address: SocketAddr) -> TcpStream {
 }
 
 fn wait_health(endpoint: &Endpoint, status: u16) {
-    wait_for(&format!("health {status}"), PATIENCE, || {
+    wait_for(&format!("health {status}"), || {
         endpoint.try_send(Request::new("GET", "/health")).is_ok_and(|answer| answer.status == status)
     });
 }
 
 fn wait_line(panel: &Panel, line: &str) {
-    wait_for(line, PATIENCE, || panel.logs().contains(line));
+    wait_for(line, || panel.logs().contains(line));
 }
 
 /// Sends `text`, and returns all that the server says until it closes the connection.
@@ -272,7 +272,7 @@ fn answer_to(mut stream: impl Read + Write, text: &str) -> String {
 fn drip(endpoint: &Endpoint, start: &str) {
     let mut stream = endpoint.connect().unwrap();
     stream.write_all(start.as_bytes()).unwrap();
-    wait_for("the end of a slow request", PATIENCE, || {
+    wait_for("the end of a slow request", || {
         std::thread::sleep(Duration::from_millis(200));
         stream.write_all(b"a").and_then(|()| stream.flush()).is_err()
     });

@@ -3,7 +3,7 @@
 use jepsen_style_tests::fleet::{Fleet, Setup};
 use jepsen_style_tests::panel::filter::{STRANGER, letter, without_rate_limit};
 use jepsen_style_tests::panel::smarthost::Submitter;
-use jepsen_style_tests::panel::{Api, PATIENCE, Panel, Tenant};
+use jepsen_style_tests::panel::{Api, Panel, Tenant};
 use jepsen_style_tests::peers::odd_scanner::GTUBE;
 use jepsen_style_tests::run::nodes::holdfast;
 use jepsen_style_tests::run::sender::Client;
@@ -23,7 +23,7 @@ pub(super) fn send(panel: &Panel, node: u64, to: &str) -> Result<String, String>
 pub(super) fn wait_lines(api: &Api, tenant: &Tenant, query: &str, expected: &[&str]) -> Value {
     let mut page = Value::Null;
     let mut before = Vec::new();
-    wait_for(&format!("{query}: {expected:?}"), PATIENCE, || {
+    wait_for(&format!("{query}: {expected:?}"), || {
         page = api.get(&format!("{}/logs?{query}", tenant.path)).assert_ok().json();
         let line = |it: &Value| format!("{} {}", it["to"].as_str().unwrap(), it["outcome"].as_str().unwrap());
         let mut lines = Vec::from_iter(page["items"].as_array().unwrap().iter().map(line));
@@ -91,7 +91,7 @@ fn a_customer_finds_messages_and_refusals_and_nothing_of_another() {
     }
 
     let path = format!("{}/logs/{shared}", acme.path);
-    wait_for("the erasure", PATIENCE, || api.get(&path).json()["erased_at"].is_string());
+    wait_for("the erasure", || api.get(&path).json()["erased_at"].is_string());
     let list = browser.open(&format!("{}/logs", acme.path)).assert_text("Add the mailbox");
     let story = browser.click(&list, "ann@acme.example");
     assert_has(
@@ -211,7 +211,7 @@ fn the_next_owner_of_a_domain_sees_nothing_of_its_past() {
     send(&panel, 1, "typo@acme.example").unwrap_err();
     let past = ["ann@acme.example delivered", "typo@acme.example refused"];
     super::overview::wait_figure(api, &first.domain_path, "/total/refused", 1);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     api.delete(&first.domain_path).assert_ok();
     let next = panel.relayed_customer("Next", "acme.example", &["bob"]);
     send(&panel, 1, "bob@acme.example").unwrap();
@@ -234,9 +234,9 @@ fn pages_have_each_line_once_and_a_node_that_is_away_is_named() {
         sent.push(send(&panel, node, "ann@acme.example").unwrap());
         sent.extend(send(&panel, node, &typo).err().map(|_| typo));
     }
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     sent.sort();
-    wait_for("all lines, each once", PATIENCE, || {
+    wait_for("all lines, each once", || {
         let mut found = Vec::new();
         let mut after = Some(String::new());
         while let Some(cursor) = after {
@@ -276,7 +276,7 @@ fn addresses_and_replies_stay_text() {
     panel.stranger(1).send_as(sly, r#""<i>'y'"@acme.example"#).unwrap_err();
     let pages = [format!("{}/logs", acme.path), format!("{}/queue", acme.domain_path)];
     for path in pages.into_iter().chain([format!("{}/logs/{id}", acme.path)]) {
-        wait_for(&path, PATIENCE, || browser.open(&path).text().contains("<script>alert(1)</script>"));
+        wait_for(&path, || browser.open(&path).text().contains("<script>alert(1)</script>"));
         let page = browser.open(&path);
         assert!(["<script>alert", "<b>", "<i>"].iter().all(|it| !page.body.contains(it)), "{page}");
     }
@@ -303,7 +303,7 @@ fn a_flood_of_refusals_evicts_no_message() {
     assert_has(&metrics, &["holdfast_trace_shortened_to_seconds 0\n"]);
 
     let many = Vec::from_iter((0..50).map(|n| format!("{}{n}@people.example", "x".repeat(50)))).join(", ");
-    wait_for("messages to fill the journal", PATIENCE, || {
+    wait_for("messages to fill the journal", || {
         (0..20).for_each(|_| drop(panel.stranger(1).send_as(STRANGER, &many)));
         !panel.nodes.metrics(1).unwrap().contains("holdfast_trace_shortened_to_seconds 0\n")
     });
@@ -317,13 +317,13 @@ fn the_log_the_counts_and_the_waiting_mail_cover_all_datacenters() {
     let away = fleet.panel().api().on(fleet.number("lv", 2));
     fleet.wait_takes("lv", "bob@acme.example");
     std::thread::sleep(std::time::Duration::from_millis(300));
-    fleet.panel().nodes.wait_drained(PATIENCE);
+    fleet.panel().nodes.wait_drained();
     let send = |at: &str, to: &str| {
         Submitter(Client::connect(1, &fleet.nodes(at).smtp(1)).unwrap()).send_as(STRANGER, to)
     };
     let queue = format!("{}/queue", acme.domain_path);
     away.post(&format!("{queue}/pause"), json!({ "hours": 1 })).assert_ok();
-    wait_for("the pause in both", PATIENCE, || fleet.run("lv", "status").contains("planned work"));
+    wait_for("the pause in both", || fleet.run("lv", "status").contains("planned work"));
     send("la", "ann@acme.example").unwrap();
     let id = send("lv", "bob@acme.example").unwrap();
     send("lv", "typo@acme.example").unwrap_err();
@@ -345,7 +345,7 @@ fn the_log_the_counts_and_the_waiting_mail_cover_all_datacenters() {
 
     fleet.kill("lv");
     let gaps = || api.get(&format!("{}/logs", acme.path)).json()["gaps"].to_string();
-    wait_for("the gap", PATIENCE, || gaps().contains("lv"));
+    wait_for("the gap", || gaps().contains("lv"));
     println!("{}", gaps());
     assert_eq!(api.get(&queue).json()["missing_datacenters"], json!(["lv"]));
 }

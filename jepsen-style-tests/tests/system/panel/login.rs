@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use jepsen_style_tests::panel::{Browser, PASSWORD, PATIENCE, Panel, Person, Response, Totp};
+use jepsen_style_tests::panel::{Browser, PASSWORD, Panel, Person, Response, Totp};
 use jepsen_style_tests::tools::{program, wait_for};
 use serde_json::json;
 
@@ -78,9 +78,7 @@ fn a_code_works_once_on_all_nodes(panel: &Panel) {
     });
     statuses.sort();
     assert_eq!(statuses, [200, 422, 422]);
-    wait_for("the warning", PATIENCE, || {
-        person.browser.open("/account").text().contains("wrong or used code")
-    });
+    wait_for("the warning", || person.browser.open("/account").text().contains("wrong or used code"));
 }
 
 fn guessing_slows_one_name_and_network(panel: &Panel) {
@@ -169,7 +167,7 @@ fn mailbox_users_get_in_by_a_link_while_they_are_listed() {
     ask("sales@acme.example\r\nBcc: info@acme.example").assert_status(422);
     // One network's requests are served in order, so this mail is the last to be queued.
     panel.wait_mail("last@acme.example", 0);
-    wait_for("an empty queue", PATIENCE, || {
+    wait_for("an empty queue", || {
         !String::from_utf8_lossy(&panel.nodes.insist(&["queue", "list", "--json"]).stdout).contains("example")
     });
     let links: Vec<String> = panel.mails("sales@acme.example").iter().map(|mail| mail.link()).collect();

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use jepsen_style_tests::panel::filter::PROTECTION_LEVEL;
-use jepsen_style_tests::panel::{Api, Browser, PATIENCE, Panel, Request, Response};
+use jepsen_style_tests::panel::{Api, Browser, Panel, Request, Response};
 use jepsen_style_tests::tools::{unpacked, wait_for};
 use serde_json::{Value, json};
 
@@ -280,11 +280,11 @@ fn a_list_of_100000_mailboxes_survives_the_death_of_its_node() {
     let first = std::thread::spawn(move || endpoint.try_send(request).is_ok());
     lists.api = lists.api.on(2);
     lists.admin = lists.admin.on(3);
-    wait_for("the import to begin", PATIENCE, || lists.total().as_u64() > Some(0));
+    wait_for("the import to begin", || lists.total().as_u64() > Some(0));
     lists.panel.nodes.kill(1);
     first.join().unwrap();
     wait_rcpt(&lists.panel, "user099999@d.example", 250);
-    wait_for("the same click to complete the list on another node", PATIENCE, || {
+    wait_for("the same click to complete the list on another node", || {
         let again =
             lists.admin.submit(form.clone()).forms().into_iter().find(|form| form.button == "Confirm");
         println!("left by the dead node: {}", lists.total());

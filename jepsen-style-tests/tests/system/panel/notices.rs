@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use jepsen_style_tests::panel::{Chromium, Mail, PATIENCE, Panel, Tenant};
+use jepsen_style_tests::panel::{Chromium, Mail, Panel, Tenant};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::tools::{faketime, free_port, program, unpacked, wait_for};
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ pub(crate) fn set_clocks(panel: &Panel, hours: i64) {
 fn with_contact(panel: &Panel) -> (Tenant, Customer) {
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
     let outside = Customer::start();
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     panel.nodes.route("people.example", outside.address());
     panel.api().patch(&format!("{}/notices", acme.path), json!({ "addresses": [ONCALL] })).assert_ok();
     (acme, outside)
@@ -50,7 +50,7 @@ fn notices(outside: &Customer) -> Vec<Mail> {
 /// Waits for the notice with this index, checks its subject, and returns its text.
 #[track_caller]
 fn wait_notice(outside: &Customer, index: usize, subject: &str) -> String {
-    wait_for(subject, PATIENCE, || notices(outside).len() > index);
+    wait_for(subject, || notices(outside).len() > index);
     let mail = notices(outside).swap_remove(index);
     println!("{}\n\n{}", mail.header, mail.body);
     assert_has(&mail.header, &[subject]);
@@ -191,17 +191,17 @@ fn a_webhook_passes_the_guard_is_repeated_and_verifies_with_standardwebhooks() {
     panel.dns.set("later.example", "A", &["127.0.0.2"]);
     api.post(&format!("{path}/test"), Value::Null).assert_ok();
     let failure = || api.get(&path).json()["last_call"]["failure"].as_str().unwrap_or_default().to_string();
-    wait_for("the guard", PATIENCE, || failure().contains("only public addresses"));
+    wait_for("the guard", || failure().contains("only public addresses"));
 
     panel.dns.set("hooks.example", "A", &["127.0.0.1"]);
     let change = json!({ "webhook": url.replace("later.", "hooks.") });
-    wait_for("the new address", PATIENCE, || api.patch(&path, change.clone()).status == 200);
+    wait_for("the new address", || api.patch(&path, change.clone()).status == 200);
     let secret = api.patch(&path, json!({ "new_secret": true })).string("/webhook_secret");
     assert!(!api.get(&path).body.contains(&secret));
     panel.server.set_refusal("GREETING", Some("554 5.7.1 go away"));
     send(&panel, 1, "ann@acme.example").unwrap();
     assert_has(&wait_notice(&outside, 1, "is waiting"), &["554 5.7.1 go away"]);
-    wait_for("a failed call", PATIENCE, || failure().contains("connect to"));
+    wait_for("a failed call", || failure().contains("connect to"));
     panel.superuser().browser.open(&path).assert_text("last call failed");
     let mut receiver = Command::new(python);
     let _receiver = Receiver(
@@ -212,7 +212,7 @@ fn a_webhook_passes_the_guard_is_repeated_and_verifies_with_standardwebhooks() {
     api.post("/egress/planned", plan).assert_ok();
     assert_has(&wait_notice(&outside, 2, "new addresses"), &["2001:db8::7"]);
     let calls = || std::fs::read_to_string(dir.path().join("calls")).unwrap_or_default();
-    wait_for("both calls", PATIENCE, || calls().lines().count() == 2 && failure().is_empty());
+    wait_for("both calls", || calls().lines().count() == 2 && failure().is_empty());
     println!("{}", calls());
     let calls = Vec::from_iter(calls().lines().map(|line| serde_json::from_str::<Value>(line).unwrap()));
     assert_eq!([&calls[0]["type"], &calls[1]["type"]], ["outage.began", "addresses.planned"]);
@@ -224,7 +224,7 @@ fn mail_that_is_rejected_is_told_at_once() {
     let panel = Panel::start();
     let (_, outside) = with_contact(&panel);
     panel.server.set_refusal("RCPT", Some("550 5.7.1 unable to relay"));
-    wait_for("a notice", PATIENCE, || {
+    wait_for("a notice", || {
         send(&panel, 1, "ann@acme.example").unwrap();
         !notices(&outside).is_empty()
     });

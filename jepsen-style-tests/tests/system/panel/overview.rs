@@ -2,7 +2,7 @@
 
 use jepsen_style_tests::panel::filter::STRANGER;
 use jepsen_style_tests::panel::smarthost::Submitter;
-use jepsen_style_tests::panel::{Api, PACKED_SENDERS_LEVEL, PATIENCE, Panel};
+use jepsen_style_tests::panel::{Api, PACKED_SENDERS_LEVEL, Panel};
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{faketime, wait_for};
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use crate::filter::assert_has;
 #[track_caller]
 pub(super) fn wait_figure(api: &Api, domain_path: &str, pointer: &str, figure: u64) -> Value {
     let mut counts = Value::Null;
-    wait_for(&format!("{figure} at {pointer}"), PATIENCE, || {
+    wait_for(&format!("{figure} at {pointer}"), || {
         counts = api.get(&format!("{domain_path}/counts?days=400")).json();
         counts.pointer(pointer) == Some(&json!(figure))
     });
@@ -70,7 +70,7 @@ fn a_domain_that_is_set_up_opens_on_its_state_and_counts() {
 
     panel.server.set_down(true);
     send(&panel, 1, "ann@acme.example").unwrap();
-    wait_for("the outage", PATIENCE, || browser.open(path).text().contains("See what waits"));
+    wait_for("the outage", || browser.open(path).text().contains("See what waits"));
 
     let account = browser.open("/account").form_with("zone");
     browser.submit(account.clone().set("zone", "Mars/Olympus")).assert_status(422);
@@ -112,13 +112,13 @@ fn counts_outlive_each_node_and_are_kept_for_400_days() {
     for node in 1..=3 {
         send(&panel, node, "ann@acme.example").unwrap();
         wait_figure(&api, &acme.domain_path, "/total/received", node);
-        panel.nodes.wait_drained(PATIENCE);
+        panel.nodes.wait_drained();
         panel.nodes.kill(node);
         panel.nodes.start(node);
         panel.nodes.wait_healthy();
     }
     set_clocks(&panel, 398 * 24);
-    wait_for("an empty week", PATIENCE, || {
+    wait_for("an empty week", || {
         api.get(&format!("{}/counts", acme.domain_path)).json()["total"]["received"] == 0
     });
     wait_figure(&api, &acme.domain_path, "/total/received", 3);

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use jepsen_style_tests::machines::disk::SmallDisk;
-use jepsen_style_tests::panel::{PATIENCE, Panel};
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::run::nodes::holdfast;
 use jepsen_style_tests::tools::{files_contain, wait_for};
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ fn p9_records_and_a_waiting_invitation_survive_repair_and_rescue() {
     let mut panel = Panel::start();
     let api = panel.api().clone();
     let acme = panel.customer("Acme Aerospace", "acme.example");
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     panel.server.set_down(true);
     // Node 3 is the only follower, so it has all of the change on its disk.
     lead(&panel, 1);
@@ -79,10 +79,10 @@ fn p9_records_and_a_waiting_invitation_survive_repair_and_rescue() {
     panel.browser().on(3).open(&mail.link()).assert_ok().form_with("password");
     panel.superuser().log_in(&panel.browser().on(3)).assert_text("Log out");
 
-    wait_for("erasure", PATIENCE, || !files_contain(&dir, b"To: <late@people.example>"));
+    wait_for("erasure", || !files_contain(&dir, b"To: <late@people.example>"));
     assert_eq!(panel.mails("late@people.example").len(), 1);
     let id = &mail.header.split_once("Message-ID: <").unwrap().1[..16];
-    wait_for("the invitation's story", PATIENCE, || {
+    wait_for("the invitation's story", || {
         let story = String::from_utf8(panel.nodes.ask(&["trace", id]).stdout).unwrap();
         println!("{story}");
         ["by the panel", "on disk", "handed off", "erased"].iter().all(|step| story.contains(step))
@@ -106,7 +106,7 @@ fn p6_on_full_disks_people_log_in_revoke_and_change_routes() {
     let filler = disk.fill();
     // Changes pass until the leader has noticed the disks.
     let mut attempts = 0;
-    wait_for("a refusal", PATIENCE, || {
+    wait_for("a refusal", || {
         attempts += 1;
         api.post("/customers", new_customer(&format!("full{attempts}"))).body.contains("no room")
     });
@@ -117,7 +117,7 @@ fn p6_on_full_disks_people_log_in_revoke_and_change_routes() {
     let domain = format!("{}/domains/acme.example", acme.path);
     for node in 1..=3 {
         let state = || key.on(node).get(&domain).assert_ok().string("/status/state");
-        wait_for("the fault to show", PATIENCE, || state() == "interrupted");
+        wait_for("the fault to show", || state() == "interrupted");
         ["/checks", "/route"]
             .iter()
             .for_each(|page| drop(key.on(node).get(&format!("{domain}{page}")).assert_ok()));
@@ -128,8 +128,8 @@ fn p6_on_full_disks_people_log_in_revoke_and_change_routes() {
     key.on(3).get(&acme.path).assert_status(401);
 
     fs::remove_file(filler).unwrap();
-    wait_for("room", PATIENCE, || api.post("/customers", new_customer(&refused)).status == 201);
+    wait_for("room", || api.post("/customers", new_customer(&refused)).status == 201);
     panel.wait_mail(&refused, 0);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert_eq!(panel.mails(&refused).len(), 1);
 }

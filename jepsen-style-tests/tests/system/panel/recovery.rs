@@ -1,6 +1,6 @@
 //! Accounts and keys that survive a lost phone or a forgotten password.
 
-use jepsen_style_tests::panel::{Browser, PASSWORD, PATIENCE, Panel, Response, Totp};
+use jepsen_style_tests::panel::{Browser, PASSWORD, Panel, Response, Totp};
 use jepsen_style_tests::tools::{files_contain, wait_for};
 use serde_json::json;
 
@@ -38,9 +38,7 @@ fn a_recovery_code_works_once_and_lets_its_owner_change_the_second_factor() {
     let old_code = person.totp.code_at(Totp::step() + 1);
     assert!(log_in(&panel.browser().from("127.0.9.1"), address, PASSWORD, &old_code).status >= 400);
     log_in(&panel.browser().from("127.0.9.2"), address, PASSWORD, &totp.next_code()).assert_ok();
-    wait_for("the news", PATIENCE, || {
-        panel.mails(address).iter().any(|it| it.header.contains("second factor"))
-    });
+    wait_for("the news", || panel.mails(address).iter().any(|it| it.header.contains("second factor")));
 }
 
 #[test]
@@ -99,7 +97,7 @@ fn a_customers_key_outlasts_a_reset_of_which_the_mail_says_who_did_it() {
     own.get("/me").assert_status(401);
     sync.post(&format!("{}/mailboxes", acme.domain_path), json!({ "addresses": ["bob"] })).assert_ok();
     sync.get(&format!("{}/people", acme.path)).assert_status(403);
-    wait_for("the last use", PATIENCE, || listed()["last_use"]["client"] == "127.0.9.1");
+    wait_for("the last use", || listed()["last_use"]["client"] == "127.0.9.1");
     panel.api().delete(&format!("{keys}/{}", listed()["id"].as_str().unwrap())).assert_ok();
     sync.get("/me").assert_status(401);
 }

@@ -3,7 +3,7 @@
 use jepsen_style_tests::kept;
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
 use jepsen_style_tests::panel::smarthost::Submitter;
-use jepsen_style_tests::panel::{Mail, PATIENCE, Panel, REJECTIONS_LEVEL, Tenant};
+use jepsen_style_tests::panel::{Mail, Panel, REJECTIONS_LEVEL, Tenant};
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::{Chunks, Customer};
@@ -35,7 +35,7 @@ fn count(panel: &Panel, to: &str, subject: &str) -> usize {
 }
 
 fn wait_rejected(panel: &Panel, acme: &Tenant, count: u64) {
-    wait_for("the rejected mail", PATIENCE, || {
+    wait_for("the rejected mail", || {
         panel.api().get(&acme.domain_path).json()["status"]["rejected"] == count
     });
 }
@@ -74,12 +74,12 @@ fn p1_after_each_repair_of_a_real_postfix_every_message_arrives_once() {
         ("Relay", "relay_domains =", "Relay access denied"),
     ] {
         send(&panel, BOB, &format!("Before {name}"));
-        wait_for("a delivery", PATIENCE, || count(&panel, BOB, &format!("Before {name}")) == 1);
+        wait_for("a delivery", || count(&panel, BOB, &format!("Before {name}")) == 1);
         drop(server);
         server = postfix(fault).unwrap();
         let subjects = [1, 2, 3].map(|number| format!("{name} {number}"));
         subjects.iter().for_each(|subject| drop(send(&panel, ANN, subject)));
-        wait_for(reply, PATIENCE, || {
+        wait_for(reply, || {
             let items = panel.api().get(&path("/queue")).json()["items"].take();
             let replies = items.as_array().unwrap().iter().filter_map(|it| it["last_reply"].as_str());
             replies.filter(|it| it.contains(reply)).count() == 3
@@ -100,8 +100,8 @@ fn p1_after_each_repair_of_a_real_postfix_every_message_arrives_once() {
                 .assert_text("3 messages");
         }
         panel.api().post(&path("/queue/retry"), Value::Null).assert_ok();
-        wait_for("the mail", PATIENCE, || subjects.iter().all(|it| count(&panel, ANN, it) > 0));
-        panel.nodes.wait_drained(PATIENCE);
+        wait_for("the mail", || subjects.iter().all(|it| count(&panel, ANN, it) > 0));
+        panel.nodes.wait_drained();
     }
     assert_eq!(panel.mails(ANN).len(), 12);
     assert_eq!(bounces(&sender), [""; 0]);
@@ -124,7 +124,7 @@ fn p3_rejected_mail_is_listed_with_the_quarantine_and_leaves_only_by_a_decision(
     // A listed address is believed to be unknown only at its second attempt.
     wait_rejected(&panel, &acme, 4);
     said(&panel, &format!("queue retry {unknown}"));
-    wait_for("the bounce for an unknown recipient", PATIENCE, || bounces(&sender).len() == 1);
+    wait_for("the bounce for an unknown recipient", || bounces(&sender).len() == 1);
     wait_rejected(&panel, &acme, 3);
     let leader = panel.nodes.wait_leader();
     panel.nodes.kill(leader);
@@ -157,14 +157,14 @@ fn p3_rejected_mail_is_listed_with_the_quarantine_and_leaves_only_by_a_decision(
     // Each rejection needs a decision of its own, even after the setting is turned off.
     api.patch(&acme.domain_path, json!({ "keep_rejected": false })).assert_ok().assert_text("erased at once");
     let is_told = || panel.mails(&admin.address).iter().any(|it| it.header.contains("no longer kept"));
-    wait_for("the notice of the staff's change", PATIENCE, is_told);
+    wait_for("the notice of the staff's change", is_told);
     let attempts = || panel.server.commands().iter().filter(|it| it.starts_with("RCPT TO:<ann")).count();
     let before = attempts();
     let page = ann.open(&format!("{list}/{again}")).assert_text("Rejected by your server");
     assert!(page.text().contains("Mailbox is full") && !page.text().contains("5.2.2"), "{page}");
     assert!(page.text().contains("Your results") && !page.text().contains("Return to sender"));
     ann.submit(page.form("Deliver again")).assert_ok();
-    wait_for("the second rejection", PATIENCE, || {
+    wait_for("the second rejection", || {
         attempts() > before && api.get(&format!("{list}/{again}")).status == 200
     });
     let own = panel.key(&admin, &[]);
@@ -175,22 +175,20 @@ fn p3_rejected_mail_is_listed_with_the_quarantine_and_leaves_only_by_a_decision(
         api.post(&end, Value::Null).assert_status(403).assert_text("Only the customer");
         own.post(&end, Value::Null).assert_ok();
     }
-    wait_for("the return", PATIENCE, || bounces(&sender).len() == 2);
+    wait_for("the return", || bounces(&sender).len() == 2);
     assert_has(&bounces(&sender)[1], &["Canary returned", "Mailbox is full", "Status: 5.2.2"]);
-    wait_for("the erasure", PATIENCE, || !files_contain(panel.nodes.dir(), b"Canary"));
+    wait_for("the erasure", || !files_contain(panel.nodes.dir(), b"Canary"));
 
     panel.server.set_refusal("RCPT TO:<ann", None);
     let admin = admin.browser;
     let form = admin.open(&format!("{}/test-mail", acme.domain_path)).form_with("to");
     let test_mail = admin.submit(form.set("to", ANN)).path;
-    wait_for("the offer", PATIENCE, || admin.open(&test_mail).text().contains("We still keep 1 message"));
-    wait_for("the status", PATIENCE, || {
-        api.get(&acme.domain_path).json()["status"]["label"] == "Some mail rejected"
-    });
+    wait_for("the offer", || admin.open(&test_mail).text().contains("We still keep 1 message"));
+    wait_for("the status", || api.get(&acme.domain_path).json()["status"]["label"] == "Some mail rejected");
     admin.submit(admin.open(&test_mail).form("Deliver again")).assert_ok();
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert_eq!((count(&panel, ANN, "Again"), bounces(&sender).len()), (1, 2));
-    wait_for("its fate", PATIENCE, || {
+    wait_for("its fate", || {
         ann.open(&format!("{list}/{again}")).text().contains("Your mail server has taken it")
     });
 }
@@ -219,11 +217,11 @@ fn an_unknown_recipient_does_not_hide_why_other_mail_is_rejected() {
     panel.server.set_chunks(Chunks::NotOffered);
     panel.server.set_refusal("DATA", Some("554 5.3.0 Content filter failed"));
     send(&panel, ANN, "Results");
-    wait_for("the reply", PATIENCE, || reply().contains("Content filter failed"));
+    wait_for("the reply", || reply().contains("Content filter failed"));
     panel.server.set_refusal("RCPT", Some("550 5.1.1 User unknown"));
     send(&panel, BOB, "Mistyped");
-    wait_for("the bounce", PATIENCE, || !bounces(&sender).is_empty());
-    wait_for("its count", PATIENCE, || panel.api().get(&acme.domain_path).body.contains("last 2 recipients"));
+    wait_for("the bounce", || !bounces(&sender).is_empty());
+    wait_for("its count", || panel.api().get(&acme.domain_path).body.contains("last 2 recipients"));
     assert_has(&reply(), &["Content filter failed"]);
 }
 
@@ -238,7 +236,7 @@ fn a_release_that_the_server_rejects_is_kept_and_its_page_says_so() {
     panel.quarantine(ANN, "Released");
     let link = panel.digest(&acme, ANN).link();
     let browser = panel.browser();
-    let wait_text = |text: &str| wait_for(text, PATIENCE, || browser.open(&link).text().contains(text));
+    let wait_text = |text: &str| wait_for(text, || browser.open(&link).text().contains(text));
 
     panel.server.set_refusal("RCPT TO:<ann", Some("451 4.3.0 Try later"));
     browser.submit(browser.open(&link).form("Release")).assert_text("has not reached your mail server");
@@ -255,7 +253,7 @@ fn a_release_that_the_server_rejects_is_kept_and_its_page_says_so() {
     // A domain that has not chosen to keep mail returns the rest, and is offered the setting.
     panel.server.set_refusal("RCPT TO:<ann", Some(FULL));
     send(&panel, ANN, "Returned");
-    wait_for("the bounce", PATIENCE, || bounces(&sender).len() == 1);
+    wait_for("the bounce", || bounces(&sender).len() == 1);
     let admin = panel.administrator(&acme).browser;
     admin.submit(admin.open(&format!("{}/queue", acme.domain_path)).form("Keep rejected mail")).assert_ok();
     assert_eq!(panel.api().get(&acme.domain_path).json()["keep_rejected"], true);
@@ -277,12 +275,12 @@ fn an_operators_route_keeps_rejected_mail_within_its_bound_and_its_lifetime_and_
     let rejected = || said(&panel, "queue list --state rejected --json").lines().count();
     for number in 1..=3 {
         send(&panel, ANN, &format!("Result {number}"));
-        wait_for("a notice", PATIENCE, || author.count() == number);
+        wait_for("a notice", || author.count() == number);
     }
     // A quarter of the queue is for rejected mail. Beyond that a stranger's bounces.
     let mut stranger = Submitter(Client::connect_from(9, 1, &panel.nodes.smtp(1)).unwrap());
     stranger.send_as(STRANGER, ANN).unwrap();
-    wait_for("the bounce", PATIENCE, || author.count() == 4);
+    wait_for("the bounce", || author.count() == 4);
     assert_eq!((rejected(), bounces(&author).len()), (3, 1));
     assert_has(&Mail::parse(&author.taken()[0].octets).body, &["has not arrived", "Mailbox is full"]);
     assert_has(&String::from_utf8_lossy(&author.taken()[0].octets), &["Action: delayed"]);
@@ -300,11 +298,11 @@ fn an_operators_route_keeps_rejected_mail_within_its_bound_and_its_lifetime_and_
 
     panel.server.set_refusal("RCPT TO:<ann", None);
     said(&panel, "queue retry --state rejected --limit 2");
-    wait_for("two messages", PATIENCE, || panel.mails(ANN).len() == 2);
+    wait_for("two messages", || panel.mails(ANN).len() == 2);
     assert_eq!(rejected(), 1);
     said(&panel, "route set acme.example --lifetime 1s");
-    wait_for("the end of its lifetime", PATIENCE, || bounces(&author).len() == 2);
-    panel.nodes.wait_drained(PATIENCE);
+    wait_for("the end of its lifetime", || bounces(&author).len() == 2);
+    panel.nodes.wait_drained();
     assert_eq!((panel.mails(ANN).len(), author.count()), (2, 5));
 }
 
@@ -316,13 +314,11 @@ fn p1_the_rejected_mail_of_feature_level_29_survives_an_upgrade() {
     let dns = ZoneServer::start();
     let (nodes, _files) = kept::unpack("feature-29/rejected", dns.address());
     let panel = Panel::start_archived_filter(nodes, dns);
-    wait_for("the list", PATIENCE, || {
-        said(&panel, "quarantine list --class rejected").matches(ANN).count() == 2
-    });
+    wait_for("the list", || said(&panel, "quarantine list --class rejected").matches(ANN).count() == 2);
     assert_has(&said(&panel, "route list"), &["keep-rejected true", "read-waiting true"]);
     panel.server.set_down(false);
     said(&panel, "queue retry --state rejected");
-    wait_for("both messages", PATIENCE, || {
+    wait_for("both messages", || {
         ["In a checkpoint", "In the log"].map(|it| count(&panel, ANN, it)) == [1, 1]
     });
 }

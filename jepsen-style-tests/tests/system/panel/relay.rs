@@ -5,7 +5,7 @@ use std::process::Command;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::machines::network;
-use jepsen_style_tests::panel::{PATIENCE, Panel, Request, Response, Tenant};
+use jepsen_style_tests::panel::{Panel, Request, Response, Tenant};
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::sender::{Client, message};
@@ -24,7 +24,7 @@ pub(super) fn server(panel: &Panel) -> String {
 
 /// Makes `node` the leader.
 pub(super) fn lead(panel: &Panel, node: u64) {
-    wait_for("the new leader", PATIENCE, || {
+    wait_for("the new leader", || {
         panel.nodes.ask(&["cluster", "transfer", "--to", &node.to_string()]);
         panel.nodes.leader() == Some(node)
     });
@@ -43,7 +43,7 @@ fn send(panel: &Panel, to: &str) {
 fn wait_deferred(panel: &Panel, to: &str, status: &str) {
     let to = format!("to=<{to}>");
     let status = format!("status=deferred ({status}");
-    wait_for(&format!("{to} {status}"), PATIENCE, || {
+    wait_for(&format!("{to} {status}"), || {
         panel.logs().lines().any(|line| line.contains(&to) && line.contains(&status))
     });
 }
@@ -101,14 +101,14 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
     set(&panel, &acme, "moving.example", "opportunistic").assert_ok();
     panel.dns.set("moving.example", "A", &["127.0.0.2"]);
     send(&panel, "waits@acme.example");
-    wait_for("an attempt", PATIENCE, || panel.logs().contains("to=<waits@acme.example>"));
+    wait_for("an attempt", || panel.logs().contains("to=<waits@acme.example>"));
     assert_eq!(inside[0].connections(), 0, "mail went inside");
     wait_deferred(&panel, "waits@acme.example", "4.7.1 host moving.example is not contacted");
-    wait_for("the check to see it", PATIENCE, || check(&panel, &acme).body.contains("no public address"));
+    wait_for("the check to see it", || check(&panel, &acme).body.contains("no public address"));
     let checked = printed(&panel, &["route", "check", "acme.example"]);
     assert!(checked.contains("loopback address"), "{checked}");
     panel.dns.set("moving.example", "A", &["127.0.0.2", "127.0.0.1"]);
-    wait_for("the mail that waited", PATIENCE, || allowed.count() == 1);
+    wait_for("the mail that waited", || allowed.count() == 1);
 
     // The operator's login keeps the operator's mail waiting, and does not touch the customer's.
     panel.nodes.set_route("free.example", &["--to", "relay.example"]);
@@ -125,7 +125,7 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
         let connections = allowed.connections();
         let count = allowed.count();
         send(&panel, to);
-        wait_for(to, PATIENCE, || allowed.count() > count);
+        wait_for(to, || allowed.count() > count);
         assert!(allowed.connections() > connections, "{to} shared a connection");
     }
 
@@ -147,15 +147,11 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
     let freed = printed(&panel, &["route", "set", "acme.example", "--to", "inner.example"]);
     assert!(freed.contains("no longer a customer route"), "{freed}");
     send(&panel, "freed@acme.example");
-    wait_for("mail by the operator's route", PATIENCE, || inside[0].count() == 1);
+    wait_for("mail by the operator's route", || inside[0].count() == 1);
     // A bounce from a customer's domain is guarded under the operator's route too.
     send(&panel, "bounce2@acme.example");
-    wait_for("the second bounce", PATIENCE, || {
-        panel.logs().matches("non-delivery notification").count() == 2
-    });
-    wait_for("it to wait", PATIENCE, || {
-        printed(&panel, &["queue", "list"]).matches("4.7.1 host").count() == 3
-    });
+    wait_for("the second bounce", || panel.logs().matches("non-delivery notification").count() == 2);
+    wait_for("it to wait", || printed(&panel, &["queue", "list"]).matches("4.7.1 host").count() == 3);
     assert_eq!(inside[0].count(), 1);
 
     // An exception releases the invitation and both bounces.
@@ -165,7 +161,7 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
         std::fs::write(&file, text.replace("10.77.0.0/16", "127.0.0.2")).unwrap();
         assert!(signal("HUP", panel.nodes.pid(id).unwrap()));
     }
-    wait_for("the mail that waited", PATIENCE, || inside[0].count() == 4);
+    wait_for("the mail that waited", || inside[0].count() == 4);
     println!("{checked}{listed}{freed}");
 }
 
@@ -225,12 +221,12 @@ fn administrators_set_and_check_the_relay_on_any_node() {
     assert!(panel.nodes.insist(&["route", "remove", "acme.example", "--hold"]).status.success());
     set(&panel, &acme, &server(&panel), "opportunistic").assert_status(409).assert_text("on hold");
     panel.api().delete(&acme.domain_path).assert_status(409).assert_text("1 message still waits");
-    panel.nodes.route("acme.example", panel.server.address());
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.set_route("acme.example", &["--to", panel.server.address(), "--tls", "opportunistic"]);
+    panel.nodes.wait_drained();
     assert_eq!(panel.mails("waits@acme.example").len(), 1);
     set(&panel, &acme, &server(&panel), "opportunistic").assert_ok();
     panel.api().delete(&acme.domain_path).assert_ok();
-    wait_for("the route to end", PATIENCE, || !printed(&panel, &["route", "list"]).contains("acme.example"));
+    wait_for("the route to end", || !printed(&panel, &["route", "list"]).contains("acme.example"));
 }
 
 /// Runs Postfix with the settings in the customers' manual.
@@ -282,7 +278,7 @@ fn postfix_by_the_manual_takes_encrypted_mail_from_us_alone() {
     let browser = &panel.superuser().browser;
     let page = browser.click(&browser.open(&format!("{}/relay", acme.domain_path)), "Send a test mail");
     let way = browser.submit(page.form("Send").set("to", "it")).assert_ok().path;
-    wait_for("the test mail", PATIENCE, || browser.open(&way).header("refresh").is_none());
+    wait_for("the test mail", || browser.open(&way).header("refresh").is_none());
     browser.open(&way).assert_text("certificate verified").assert_text("queued as");
 
     let mut stranger = Client::connect(1, &postfix.address()).unwrap();

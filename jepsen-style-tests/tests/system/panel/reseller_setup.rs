@@ -2,7 +2,7 @@
 
 use jepsen_style_tests::panel::filter::STRANGER;
 use jepsen_style_tests::panel::smarthost::{Login, Submitter};
-use jepsen_style_tests::panel::{Api, Chromium, PATIENCE, Panel};
+use jepsen_style_tests::panel::{Api, Chromium, Panel};
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
@@ -99,23 +99,23 @@ fn p5_the_right_to_the_first_list_ends_with_the_first_message() {
     // The message is gone long before its count is replicated.
     panel.stranger(2).send_as(STRANGER, "boss@delivered.example").unwrap();
     panel.wait_mail("boss@delivered.example", 0);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     try_list(&delivered).assert_status(403);
     north.api.put(&delivered, json!({ "addresses": ["it", "ceo"] })).assert_ok();
     try_list(&quiet).assert_ok();
 
     // An orderly restart loses no count, but a crash may.
     panel.nodes.stop(2);
-    wait_for("the refusal", PATIENCE, || try_list(&quiet).body.contains("cannot tell whether"));
+    wait_for("the refusal", || try_list(&quiet).body.contains("cannot tell whether"));
     panel.nodes.start(2);
-    wait_for("the right", PATIENCE, || try_list(&quiet).status == 200);
+    wait_for("the right", || try_list(&quiet).status == 200);
     panel.nodes.kill(2);
     panel.nodes.start(2);
     let has_ended = || try_list(&quiet).body.contains("only without its aliases");
-    wait_for("the end of the right", PATIENCE, has_ended);
+    wait_for("the end of the right", has_ended);
     panel.nodes.stop(2);
     panel.nodes.start(2);
-    wait_for("the crash to be remembered", PATIENCE, has_ended);
+    wait_for("the crash to be remembered", has_ended);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use jepsen_style_tests::kept;
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
-use jepsen_style_tests::panel::{Api, Chromium, Mail, PATIENCE, Panel, Person, Reseller, Tenant};
+use jepsen_style_tests::panel::{Api, Chromium, Mail, Panel, Person, Reseller, Tenant};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::tools::{faketime, wait_for};
@@ -434,7 +434,7 @@ fn defaults_and_senders_apply_until_the_customer_has_its_own() {
             .api
             .patch(&north.path, json!({ "defaults": { "quarantine_at": score, "quarantine_days": days } }))
             .assert_ok();
-        wait_for("the defaults", PATIENCE, || {
+        wait_for("the defaults", || {
             let now = panel.api().get(&filter).json();
             json!([now["quarantine_at"].as_f64(), now["quarantine_days"]]) == expected
         });
@@ -467,7 +467,7 @@ fn defaults_and_senders_apply_until_the_customer_has_its_own() {
     south.api.patch(&south.path, json!({ "defaults": { "viruses": "refuse" } })).assert_ok();
     panel.resell(&acme, &south);
     assert!(is_taken());
-    wait_for("the new default", PATIENCE, || panel.api().get(&filter).json()["viruses"] == "refuse");
+    wait_for("the new default", || panel.api().get(&filter).json()["viruses"] == "refuse");
     let kept = panel.api().get(&filter).json();
     assert_eq!(json!([kept["quarantine_at"].as_f64(), kept["quarantine_days"]]), json!([4.0, 30]));
 }
@@ -512,17 +512,17 @@ fn an_outage_puts_a_customer_first_and_is_told_to_those_who_serve_it() {
     let bay = north.api.post("/customers", new_customer("Bay")).string("/id");
     panel.colleague(&north, "elsewhere", json!({ "role": "technician", "customers": [bay] }));
     panel.colleague(&north, "spared", json!({ "role": "technician", "notices": false }));
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     let outside = Customer::start();
     panel.nodes.route("people.example", outside.address());
     panel.server.set_down(true);
     super::log::send(&panel, 1, "ann@zeta.example").unwrap();
-    wait_for("the trouble", PATIENCE, || names(&north.api, "/customers") == ["Zeta", "Bay"]);
+    wait_for("the trouble", || names(&north.api, "/customers") == ["Zeta", "Bay"]);
     assert_eq!(names(panel.api(), "/customers?state=trouble"), ["Zeta"]);
     let page = north.owner.browser.open(&format!("{}/queue", zeta.domain_path));
     assert!(!page.assert_text("1 message is safe with us until").text().to_lowercase().contains("node"));
     set_clocks(&panel, 1);
-    wait_for("the notice", PATIENCE, || outside.count() > 0);
+    wait_for("the notice", || outside.count() > 0);
     let [notice] = &outside.taken()[..] else { panic!("{:?}", outside.commands()) };
     assert_eq!(notice.recipient, "owner");
     assert_has(&Mail::parse(&notice.octets).header, &["Subject: Zeta: Mail for zeta.example is waiting"]);
@@ -552,11 +552,11 @@ fn walk(device: &str) {
     panel.resell(&valley, &north);
     panel.quarantine(ANN, "Your results");
     let technician = panel.colleague(&north, "tech", json!({ "role": "technician" }));
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     // Nothing listens at this address.
     panel.nodes.route(&valley.domain, "127.0.0.1:9");
     (0..4).for_each(|_| drop(panel.stranger(1).send_as(STRANGER, "ward@valley.example").unwrap()));
-    wait_for("the trouble", PATIENCE, || names(&north.api, "/customers?state=trouble").len() == 1);
+    wait_for("the trouble", || names(&north.api, "/customers?state=trouble").len() == 1);
     chromium.run(
         &mut panel,
         "technician.py",

@@ -1,6 +1,6 @@
 //! What running a service needs: its name, its manual, suspension and usage.
 
-use jepsen_style_tests::panel::{PATIENCE, Panel};
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
@@ -53,11 +53,11 @@ fn a_suspended_customer_gets_no_new_mail_and_loses_none_that_waits() {
     let person = panel.administrator(&acme);
     panel.dkim_key(&acme.domain_path);
     let mut sender = panel.credential(&acme, json!({ "domains": ["acme.example"] })).connect(&panel.nodes, 1);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     panel.server.set_down(true);
     send(&panel, 1, "ann@acme.example").unwrap();
     assert_has(&said(&panel, "customer suspend acme.example"), &["Acme is suspended", "customer resume"]);
-    wait_for("node 1 to know it", PATIENCE, || api.get(&acme.path).json()["suspended_since"].is_string());
+    wait_for("node 1 to know it", || api.get(&acme.path).json()["suspended_since"].is_string());
     assert_has(&send(&panel, 1, "bob@acme.example").unwrap_err(), &["450 4.2.1"]);
     assert!(sender.send_as("ann@acme.example", "x@far.example").unwrap_err().starts_with('4'));
     send(&panel, 1, "eve@other.example").unwrap();
@@ -71,7 +71,7 @@ fn a_suspended_customer_gets_no_new_mail_and_loses_none_that_waits() {
         waiting["items"][0]["id"].is_string() && waiting["items"][0]["expires_at"].is_null(),
         "{waiting}"
     );
-    wait_for("the outage", PATIENCE, || api.get(&acme.domain_path).string("/status/state") == "unreachable");
+    wait_for("the outage", || api.get(&acme.domain_path).string("/status/state") == "unreachable");
     person
         .browser
         .open(&format!("{}/overview", acme.domain_path))
@@ -82,9 +82,7 @@ fn a_suspended_customer_gets_no_new_mail_and_loses_none_that_waits() {
     panel.nodes.metrics(1).inspect(|text| assert_has(text, &["holdfast_customers_suspended 1\n"]));
     panel.server.set_down(false);
     panel.wait_mail("ann", 0);
-    wait_for("the plain suspension", PATIENCE, || {
-        api.get(&acme.domain_path).string("/status/label") == "Suspended"
-    });
+    wait_for("the plain suspension", || api.get(&acme.domain_path).string("/status/label") == "Suspended");
 
     let browser = &panel.superuser().browser;
     browser.submit(browser.open(&format!("{}/settings", acme.path)).form("Lift the suspension")).assert_ok();
@@ -98,7 +96,7 @@ fn the_mail_of_a_suspended_customer_outlasts_its_lifetime() {
     let panel = Panel::start();
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
     panel.relayed_customer("Other", "other.example", &["eve"]);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     panel.server.set_down(true);
     send(&panel, 1, "ann@acme.example").unwrap();
     send(&panel, 1, "eve@other.example").unwrap();
@@ -108,7 +106,7 @@ fn the_mail_of_a_suspended_customer_outlasts_its_lifetime() {
     }
     let has_expired =
         |to: &str| panel.logs().lines().any(|line| line.contains(to) && line.contains("expired"));
-    wait_for("the other's mail to expire", PATIENCE, || has_expired("eve@"));
+    wait_for("the other's mail to expire", || has_expired("eve@"));
     std::thread::sleep(std::time::Duration::from_secs(3));
     assert!(!has_expired("ann@"));
     panel.server.set_down(false);

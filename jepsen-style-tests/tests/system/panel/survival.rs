@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jepsen_style_tests::kept;
-use jepsen_style_tests::panel::{ACCOUNTS_LEVEL, PASSWORD, PATIENCE, Panel};
+use jepsen_style_tests::panel::{ACCOUNTS_LEVEL, PASSWORD, Panel};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::nodes::holdfast;
 use jepsen_style_tests::tools::wait_for;
@@ -41,7 +41,7 @@ fn a_backup_has_contacts_counts_suspensions_and_recovery_codes() {
     log_in(&panel.browser(), &person.address, PASSWORD, &codes[0]).assert_ok();
     // The journal gives a domain's new owner no line of the batch in which it got the domain.
     let total = || api.get(&format!("{}/counts?days=400", acme.domain_path)).json()["total"].take();
-    wait_for("a refusal to be counted", PATIENCE, || {
+    wait_for("a refusal to be counted", || {
         assert_has(&send(&panel, 1, "ann@acme.example").unwrap_err(), &["450 4.2.1"]);
         std::thread::sleep(Duration::from_millis(500));
         total()["put_off"].as_u64() > Some(0)

@@ -1,6 +1,6 @@
 //! Test mails, and their way as every node shows it.
 
-use jepsen_style_tests::panel::{Api, PATIENCE, Panel};
+use jepsen_style_tests::panel::{Api, Panel};
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use super::relay::{lead, server, set};
 /// Waits until a test mail has an attempt and this state, and returns it.
 fn wait_state(api: &Api, path: &str, state: &str) -> Value {
     let mut mail = Value::Null;
-    wait_for(&format!("a test mail that is {state}"), PATIENCE, || {
+    wait_for(&format!("a test mail that is {state}"), || {
         mail = api.get(path).json();
         mail["state"] == state && !mail["attempts"][0].is_null()
     });
@@ -28,7 +28,7 @@ fn start_names_a_server_that_rejects_all_mail() {
     for (to, result, step) in [("bounce", "rejected", "problem"), ("it", "delivered", "done")] {
         let id = api.post(&mails, json!({ "to": to })).assert_status(201).string("/id");
         wait_state(api, &format!("{mails}/{id}"), result);
-        wait_for(step, PATIENCE, || api.get(&steps).string("/relay/state") == step);
+        wait_for(step, || api.get(&steps).string("/relay/state") == step);
     }
 }
 
@@ -77,7 +77,7 @@ fn the_way_of_a_test_mail_outlives_the_node_that_sent_it() {
     assert_eq!(arrived.header("refresh"), None);
     wait_state(&api, &second, "rejected");
     browser.click(&browser.open(&page), "bounce@acme.example").assert_text("550");
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert!(panel.mails("panel@people.example").is_empty(), "a test mail causes no bounce");
 
     let list = panel.nodes.dir().join("mailboxes.csv");

@@ -1,8 +1,8 @@
 //! Mail to and from a TLS partner is encrypted, or waits.
 
 use jepsen_style_tests::kept;
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::smarthost::Submitter;
-use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::peers::tls_server::Certificate;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
@@ -32,7 +32,7 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     let bounce = "From: MAILER-DAEMON@hoster.example\r\nSubject: Returned mail\r\n\r\nResults\r\n";
     panel.stranger(1).send("", ANN, bounce).unwrap();
     let log = format!("{}/logs", acme.path);
-    wait_for("the log", PATIENCE, || own.get(&log).body.contains(LAB));
+    wait_for("the log", || own.get(&log).body.contains(LAB));
 
     // The page says beforehand whose mail would wait.
     let browser = &admin.browser;
@@ -65,14 +65,14 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     assert_has(&panel.stranger(1).send("", srs, bounce).unwrap_err(), &["451 4.7.10"]);
     let returned = encrypted.send("", srs, bounce).unwrap();
     let is_waiting = || said(&panel, &format!("queue show {returned}")).contains("TLS is required, but");
-    wait_for("the bounce's attempt", PATIENCE, is_waiting);
+    wait_for("the bounce's attempt", is_waiting);
     said(&panel, &format!("queue remove {returned} --yes"));
     // So do our own bounces, for mail from a partner and for mail to one.
     said(&panel, "route pause late.example --because test");
     for (from, to) in [(LAB, "max@late.example"), ("pia@plain.example", "kim@lab.example")] {
         let forwarded = forwarder.send_as(from, to).unwrap();
         said(&panel, &format!("queue expire {forwarded} --yes"));
-        wait_for("our bounce's attempt", PATIENCE, || {
+        wait_for("our bounce's attempt", || {
             assert!(panel.mails(from).is_empty(), "{from} got a bounce in plaintext");
             let listed = said(&panel, "queue list --json");
             listed.lines().any(|it| it.contains(from) && it.contains("TLS is required, but"))
@@ -84,7 +84,7 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     let outgoing = client.send_as(ANN, "kim@lab.example, lee@far.example").unwrap();
     panel.wait_mail("lee@far.example", 0);
     let waits_because = |reason: &str| {
-        wait_for(reason, PATIENCE, || said(&panel, &format!("queue show {outgoing}")).contains(reason));
+        wait_for(reason, || said(&panel, &format!("queue show {outgoing}")).contains(reason));
     };
     waits_because("TLS is required, but");
     // The certificate does not have this name.
@@ -100,14 +100,14 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     }
     let with_requiretls = encrypted.0.text().rsplit(' ').next().unwrap().to_string();
     said(&panel, &format!("queue expire {plain} {with_requiretls} --yes"));
-    wait_for("the bounces' attempts", PATIENCE, || {
+    wait_for("the bounces' attempts", || {
         let listed = said(&panel, "queue list --json");
         listed.lines().filter(|it| it.contains("mx.lab.example") && it.contains("certificate")).count() == 2
     });
     said(&panel, "route resume acme.example");
     assert!(panel.mails("kim@lab.example").is_empty() && !postfix.maillog().contains("status=sent"));
     panel.nodes.route("*", &format!("relay.example:{port}"));
-    wait_for("the delivery", PATIENCE, || postfix.maillog().contains("to=<kim@lab.example>"));
+    wait_for("the delivery", || postfix.maillog().contains("to=<kim@lab.example>"));
 
     for id in [incoming, outgoing] {
         browser.open(&format!("{log}/{id}")).assert_text("because lab.example is a TLS partner");
@@ -125,7 +125,7 @@ fn a_partners_mail_is_encrypted_in_both_directions_or_waits() {
     assert_has(&removed.string("/warnings/0"), &["lab.example", "unencrypted"]);
     let is_told =
         || panel.mails(&admin.address).iter().any(|it| it.body.contains("has removed TLS partners"));
-    wait_for("the notice", PATIENCE, is_told);
+    wait_for("the notice", is_told);
 }
 
 /// `examples/keep` has written the archive.

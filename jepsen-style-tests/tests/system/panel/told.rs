@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
-use jepsen_style_tests::panel::{Mail, PATIENCE, Panel, REJECTIONS_LEVEL};
+use jepsen_style_tests::panel::{Mail, Panel, REJECTIONS_LEVEL};
 use jepsen_style_tests::tools::{faketime, wait_for};
 use serde_json::json;
 
@@ -20,7 +20,7 @@ fn unix_s(time: &str) -> u64 {
 #[track_caller]
 fn wait_subject(panel: &Panel, to: &str, subject: &str) -> Mail {
     let find = || panel.mails(to).into_iter().find(|it| it.header.contains(subject));
-    wait_for(subject, PATIENCE, || find().is_some());
+    wait_for(subject, || find().is_some());
     let mail = find().unwrap();
     println!("{}\n\n{}", mail.header, mail.body);
     mail
@@ -36,7 +36,7 @@ fn the_mail_of_a_digest_that_bounced_is_in_the_next_and_no_setting_shortens_its_
     panel.quarantine(BOB, "Named");
     panel.server.set_refusal("RCPT TO:<ann", Some("552 5.2.2 Mailbox is full"));
     panel.digest(&acme, BOB);
-    wait_for("the bounce", PATIENCE, || panel.logs().contains("status=bounced"));
+    wait_for("the bounce", || panel.logs().contains("status=bounced"));
     panel.server.set_refusal("RCPT TO:<ann", None);
     // The bounce has a time in seconds, and one within a round's second counts for the next too.
     std::thread::sleep(std::time::Duration::from_secs(1));
@@ -70,9 +70,7 @@ fn administrators_hear_of_rejections_outages_a_suspension_and_a_lost_domain_unle
 
     panel.server.set_refusal("RCPT TO:<ann", Some("552 5.2.2 Mailbox is full"));
     send(ANN);
-    wait_for("the rejection", PATIENCE, || {
-        panel.api().get(&acme.domain_path).json()["status"]["rejected"] == 1
-    });
+    wait_for("the rejection", || panel.api().get(&acme.domain_path).json()["status"]["rejected"] == 1);
     set_clocks(&panel, 1);
     let notice = wait_subject(&panel, &admin.address, "Your server has rejected mail for acme.example").body;
     assert!(notice.starts_with("1 message is safe with us until ") && !notice.contains("ann@"), "{notice}");
@@ -90,14 +88,14 @@ fn administrators_hear_of_rejections_outages_a_suspension_and_a_lost_domain_unle
 
     let is_delivered =
         || panel.api().get(&format!("{}/notices", acme.path)).json()["outages"][0]["is_delivered"] == true;
-    wait_for("the notice to count", PATIENCE, is_delivered);
+    wait_for("the notice to count", is_delivered);
 
     // A notice that only waits has told nobody either.
     panel.server.set_refusal("RCPT TO:<slow", Some("451 4.3.0 Try later"));
     let contacts = json!({ "addresses": ["slow@people.example"] });
     panel.api().patch(&format!("{}/notices", acme.path), contacts).assert_ok();
     panel.api().patch(&acme.path, json!({ "suspended": true })).assert_ok();
-    wait_for("an attempt", PATIENCE, || panel.logs().contains("to=<slow@people.example>"));
+    wait_for("an attempt", || panel.logs().contains("to=<slow@people.example>"));
     assert!(panel.mails(&admin.address).iter().all(|it| !it.header.contains("suspended")));
     set_clocks(&panel, 3);
     wait_subject(&panel, &admin.address, "Your account is suspended");

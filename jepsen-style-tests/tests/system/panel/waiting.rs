@@ -1,6 +1,6 @@
 //! The list of waiting mail, "Deliver now", and the customer's pause.
 
-use jepsen_style_tests::panel::{PATIENCE, Panel};
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::tools::{faketime, wait_for};
 use serde_json::{Value, json};
 
@@ -16,14 +16,12 @@ fn waiting_mail_shows_its_reply_and_expiry_and_goes_at_a_press() {
     panel.relayed_customer("Other", "other.example", &["secret"]);
     let browser = panel.administrator(&acme).browser;
     let queue = format!("{}/queue", acme.domain_path);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     browser.open(&queue).assert_text("The queue is empty");
     panel.server.set_refusal("RCPT", Some("452 4.2.2 mailbox is full"));
     let ids =
         ["ann@acme.example, secret@other.example", "bob@acme.example"].map(|to| send(&panel, 1, to).unwrap());
-    wait_for("both replies", PATIENCE, || {
-        panel.api().get(&queue).body.matches("mailbox is full").count() == 2
-    });
+    wait_for("both replies", || panel.api().get(&queue).body.matches("mailbox is full").count() == 2);
     let first = panel.api().get(&format!("{queue}?limit=1"));
     let day = |pointer| first.string(pointer)[..10].to_string();
     assert!(
@@ -41,7 +39,7 @@ fn waiting_mail_shows_its_reply_and_expiry_and_goes_at_a_press() {
     assert_has(&page.text(), &["452 4.2.2 mailbox is full", "Received Expires"]);
     let before = attempts();
     browser.submit(page.form("Deliver now")).assert_text("We are trying your server now");
-    wait_for("an attempt", PATIENCE, || attempts() > before);
+    wait_for("an attempt", || attempts() > before);
     panel.server.set_refusal("RCPT", None);
     panel.api().post(&format!("{queue}/retry"), Value::Null).assert_ok();
     panel.wait_mail("bob", 0);

@@ -1,7 +1,7 @@
 //! Waiting mail can be read during an outage, by its own people only.
 
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
-use jepsen_style_tests::panel::{Browser, PATIENCE, Panel, REJECTIONS_LEVEL};
+use jepsen_style_tests::panel::{Browser, Panel, REJECTIONS_LEVEL};
 use jepsen_style_tests::tools::{files_contain, wait_for};
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ fn p3_a_nurse_reads_her_result_during_an_outage_and_it_still_arrives_and_is_eras
     let api = panel.key(&admin, &[]);
     let at = |rest: &str| format!("{}{rest}", acme.domain_path);
     panel.allow_reading(&acme, &admin);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     panel.server.set_down(true);
     let send = |to: &str, message: &str| panel.stranger(1).send(STRANGER, to, message).unwrap();
     let result = send(ANN, &with_file("Canary: potassium is <b>high</b>.", "lab.pdf", b"%PDF-1.7 result"));
@@ -43,7 +43,7 @@ fn p3_a_nurse_reads_her_result_during_an_outage_and_it_still_arrives_and_is_eras
     let visitor = panel.browser();
     visitor.submit(visitor.open("/login/link").form_with("address").set("address", BOB)).assert_ok();
     let queued = || api.get(&at("/queue")).json()["items"].as_array().unwrap().clone();
-    wait_for("the mailed link", PATIENCE, || queued().len() == 3);
+    wait_for("the mailed link", || queued().len() == 3);
     let link = queued().into_iter().find(|it| it["from"] != STRANGER).unwrap();
     api.get(&at(&format!("/queue/{}/text", link["id"].as_str().unwrap()))).assert_status(404);
 
@@ -74,12 +74,12 @@ fn p3_a_nurse_reads_her_result_during_an_outage_and_it_still_arrives_and_is_eras
     let bob = log_in(&panel, &api.post(&at("/login-links"), json!({ "address": BOB })).string("/url"));
     bob.open(&at(&format!("/queue/{other}"))).assert_status(404);
     run(&panel.nodes, &format!("queue hold {result} --yes"));
-    wait_for("the hold", PATIENCE, || api.get(&text).status == 404);
+    wait_for("the hold", || api.get(&text).status == 404);
     run(&panel.nodes, &format!("queue release {result} --yes"));
 
     panel.server.set_down(false);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert_eq!(panel.mails(ANN).len(), 1);
     ann.open(&page.path).assert_status(404).assert_text("reached your inbox");
-    wait_for("the erasure", PATIENCE, || !files_contain(panel.nodes.dir(), b"Canary"));
+    wait_for("the erasure", || !files_contain(panel.nodes.dir(), b"Canary"));
 }

@@ -45,7 +45,7 @@ fn p9_an_export_saves_what_is_whole_and_names_the_rest() {
     let checkpoint =
         || records(&dir, "checkpointend").last().and_then(|end| end["index"].as_u64()).unwrap_or(0);
     let before = checkpoint();
-    wait_for("rows for all messages", TIMEOUT, || {
+    wait_for("rows for all messages", || {
         nodes.route("test.example", customer.address());
         checkpoint() > before + 1
     });
@@ -100,9 +100,9 @@ fn p9_an_export_saves_what_is_whole_and_names_the_rest() {
     expect(recover(&nodes, 1, &["--yes"]), 0, &format!("damaged: {}", ids[0]));
     customer.set_down(false);
     nodes.start(1);
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     assert_eq!(names(&verified(customer.taken())), ["large", "last"]);
-    wait_for("erasure", TIMEOUT, || !files_contain(&dir, b"canary-"));
+    wait_for("erasure", || !files_contain(&dir, b"canary-"));
 }
 
 /// With its followers gone, the leader appends the message and, within its long lease, a withdrawal.
@@ -127,7 +127,7 @@ fn p1_the_uncommitted_tail_of_an_encrypted_log_is_rescued() {
     let open = client.open("tail", &["r"], &content("tail")).unwrap();
     (1..=3).filter(|id| *id != leader).for_each(|id| nodes.kill(id));
     assert_ne!(client.finish(open).outcome, Outcome::Ok);
-    wait_for("the message on disk", TIMEOUT, || {
+    wait_for("the message on disk", || {
         let dump = holdfast(&["store", "dump", nodes.data(leader).to_str().unwrap(), "--key-file", &key]);
         String::from_utf8_lossy(&dump.stdout).contains(" whole")
     });
@@ -135,6 +135,8 @@ fn p1_the_uncommitted_tail_of_an_encrypted_log_is_rescued() {
 
     let dir = nodes.data(leader);
     let folder = nodes.dir().join("export");
+    // On another machine, the key is not where the node has noted it.
+    std::fs::remove_file(dir.join("key-path")).unwrap();
     for (flags, why) in [
         (&[][..], "name its file with --key-file"),
         (&["--key-file", &wrong], "which --key-file lacks"),
@@ -147,7 +149,7 @@ fn p1_the_uncommitted_tail_of_an_encrypted_log_is_rescued() {
     assert_eq!(names(&verified(exported(&folder))), ["tail"]);
     expect(recover(&nodes, leader, &["--yes"]), 0, "Keeps 1 message.");
     nodes.start(leader);
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     assert_eq!(names(&verified(customer.taken())), ["tail"]);
 }
 
@@ -255,7 +257,7 @@ fn requiretls_mail_is_exported_only_to_a_verified_relay() {
     {
         assert!(client.say(&format!("{line}\r\n")).unwrap() < 400, "{line}");
     }
-    wait_for("the message on disk", TIMEOUT, || files_contain(&nodes.data(1), b"\r\nsecret\r\n"));
+    wait_for("the message on disk", || files_contain(&nodes.data(1), b"\r\nsecret\r\n"));
     nodes.kill(1);
     let relay = nodes.smtp(nodes.wait_leader());
     let [journal, ca] = ["journal", "pki/ca.crt"].map(|name| nodes.dir().join(name).display().to_string());

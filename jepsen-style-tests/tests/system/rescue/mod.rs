@@ -49,7 +49,7 @@ fn send(nodes: &Nodes, id: u64, name: &str, recipients: &[&str]) -> String {
 
 /// Waits until the files of node `id` hold the small message `name`, and so all earlier ones.
 fn wait_stored(nodes: &Nodes, id: u64, name: &str) {
-    wait_for("the message on disk", TIMEOUT, || files_contain(&nodes.data(id), &content(name)));
+    wait_for("the message on disk", || files_contain(&nodes.data(id), &content(name)));
 }
 
 /// Asserts that each copy is exactly the octets sent, after its trace headers.
@@ -135,7 +135,7 @@ fn under_load(nodes: &mut Nodes, enough: usize, disaster: impl FnOnce(&mut Nodes
             sends.take_while(|sent| sent.outcome == Outcome::Ok).collect::<Vec<_>>()
         })
     });
-    wait_for("the load", TIMEOUT, || count.load(Ordering::SeqCst) >= enough);
+    wait_for("the load", || count.load(Ordering::SeqCst) >= enough);
     disaster(nodes);
     clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
 }
@@ -154,11 +154,11 @@ fn destroy_two_of_three(leader_survives: bool) {
         lost.iter().for_each(|id| fs::remove_dir_all(nodes.data(*id)).unwrap());
         // The survivor outlives the others until it has written the entries in its memory.
         let mut last = None;
-        wait_for("the survivor's status", TIMEOUT, || {
+        wait_for("the survivor's status", || {
             last = nodes.status().and_then(|s| s["nodes"][survivor as usize - 1]["last_index"].as_u64());
             last.is_some()
         });
-        wait_for("the survivor's last write", TIMEOUT, || last_entry(&nodes.data(survivor)) >= last);
+        wait_for("the survivor's last write", || last_entry(&nodes.data(survivor)) >= last);
         nodes.kill(survivor);
     });
     let folder = nodes.dir().join("export");
@@ -191,9 +191,9 @@ fn destroy_two_of_three(leader_survives: bool) {
     expect(recover(&nodes, survivor, &["--yes"]), 0, "is now the only member");
     customer.set_down(false);
     nodes.start(survivor);
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     assert!(verified(customer.taken()).is_superset(&saved));
-    wait_for("erasure", TIMEOUT, || !files_contain(&nodes.data(survivor), b"canary-"));
+    wait_for("erasure", || !files_contain(&nodes.data(survivor), b"canary-"));
 }
 
 /// Returns the records of one kind, as `store dump` lists them.
@@ -236,7 +236,7 @@ fn start_new(nodes: &mut Nodes, id: u64, old: u64) {
     let text = words(old).iter().zip(words(id)).fold(text, |text, (old, new)| text.replace(old, &new));
     fs::write(nodes.config(id), text).unwrap();
     nodes.start(id);
-    wait_for("the new node", TIMEOUT, || nodes.stderr(id).contains("waiting for `holdfast cluster add"));
+    wait_for("the new node", || nodes.stderr(id).contains("waiting for `holdfast cluster add"));
 }
 
 fn add(nodes: &Nodes, id: u64, power: &str, network: &str) -> Output {
@@ -300,7 +300,7 @@ fn p1_a_survivor_goes_on_alone_grows_and_stops_former_members() {
         expect_removed(&mut nodes, id, "`cluster recover` on node 1");
     }
     customer.set_down(false);
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     assert_eq!(names(&verified(customer.taken())), ["everywhere"]);
     assert_eq!(sender.count(), 1, "a sole member sends its DSNs");
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
@@ -333,7 +333,7 @@ fn p1_a_survivor_goes_on_alone_grows_and_stops_former_members() {
     expect(export_to(&nodes.data(2), &nodes.dir().join("export"), &relay), 0, "4 taken by the relay");
     nodes.kill(1);
     nodes.wait_leader();
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     assert_eq!(names(&verified(customer.taken())), ["everywhere", "split", "unknown"]);
 }
 
@@ -352,7 +352,7 @@ fn p1_whole_messages_of_an_unfinished_snapshot_are_rescued() {
     }
     let last = last_entry(&nodes.data(3));
     let floor = |id| records(&nodes.data(id), "floor").last()?["index"].as_u64();
-    wait_for("the entries to be purged", TIMEOUT, || floor(1).min(floor(2)) > last);
+    wait_for("the entries to be purged", || floor(1).min(floor(2)) > last);
     let text = fs::read_to_string(nodes.config(3)).unwrap();
     fs::write(nodes.config(3), text.replace("[storage]", "[storage]\nsync_delay = \"400ms\"")).unwrap();
     nodes.start(3);
@@ -368,7 +368,7 @@ fn p1_whole_messages_of_an_unfinished_snapshot_are_rescued() {
     expect(recover(&nodes, 3, &["--yes"]), 0, &format!("Keeps {} message", saved.len()));
     customer.set_down(false);
     nodes.start(3);
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     assert_eq!(verified(customer.taken()), saved);
 }
 
@@ -386,8 +386,11 @@ fn a_removed_node_stops_whether_it_ran_or_was_down() {
     }
     nodes.start(down);
     for id in [down, running] {
-        expect_removed(&mut nodes, id, "as its leader");
+        assert_eq!(nodes.wait_exit(id, TIMEOUT), EXIT_REMOVED, "{}", nodes.stderr(id));
     }
+    assert!(nodes.stderr(running).contains("has erased its copies"), "{}", nodes.stderr(running));
+    let said = nodes.stderr(down);
+    assert!(said.contains("has erased its copies") || said.contains("holdfast store export"), "{said}");
     assert_eq!(nodes.wait_healthy()["nodes"].as_array().unwrap().len(), 3);
 }
 
@@ -436,6 +439,6 @@ fn p1_a_recovery_that_is_killed_at_any_sync_can_be_repeated() {
     assert_eq!(nodes.stderr(1).matches("was interrupted on this node").count(), refused_starts);
     customer.set_down(false);
     nodes.start(1);
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     assert_eq!((names(&verified(customer.taken())), customer.count()), (vec!["large", "small"], 2));
 }

@@ -122,9 +122,8 @@ fn mail_goes_where_mx_records_say() {
     let wait = |domain: &str, what: &str| {
         let to = format!("to=<r@{domain}.test>");
         let is_told = |log: &str| log.lines().any(|line| line.contains(&to) && line.contains(what));
-        let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            wait_for("it", Duration::from_secs(30), || is_told(&log()))
-        }));
+        let done =
+            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| wait_for("it", || is_told(&log()))));
         let told: Vec<String> = log().lines().filter(|line| line.contains(&to)).map(Into::into).collect();
         assert!(done.is_ok(), "{domain}: wanted {what}: {}", told.join("\n"));
     };
@@ -181,7 +180,7 @@ fn mail_goes_where_mx_records_say() {
     let mut client = Client::connect(2, "[::1]:2525").unwrap();
     let sent = client.transact("literal", &["r@[IPv6:::1]"], &message("literal", 500));
     assert_eq!(sent.outcome, Outcome::Ok);
-    wait_for("it to arrive", Duration::from_secs(20), || six.count() == 3);
+    wait_for("it to arrive", || six.count() == 3);
     let traces: String =
         six.taken().iter().map(|taken| String::from_utf8_lossy(&taken.octets).into_owned()).collect();
     assert!(traces.contains("(localhost [IPv6:::1])"), "{traces}");

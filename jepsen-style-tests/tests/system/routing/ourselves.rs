@@ -35,7 +35,7 @@ fn a_backup_mx_knows_itself_by_name_and_address() {
         client.say("MAIL FROM:<a@b.example>\r\n").unwrap();
         client.say(&format!("RCPT TO:<{to}>\r\n")).unwrap()
     };
-    wait_for("each node to know the others", Duration::from_secs(60), || {
+    wait_for("each node to know the others", || {
         (1..=3).all(|node| (1..=3).all(|id| code(node, &format!("postmaster@relay-{id}.plain.test")) == 250))
     });
     for to in ["PostMaster@Relay-2.plain.test", "postmaster@[127.0.3.13]", "postmaster@[127.0.0.1]"] {
@@ -45,7 +45,7 @@ fn a_backup_mx_knows_itself_by_name_and_address() {
     for to in ["abuse@relay-1.plain.test", "postmaster@stranger.plain.test", "postmaster@[192.0.2.9]"] {
         assert_eq!(code(1, to), 550, "{to}");
     }
-    wait_for("the postmaster's mail", Duration::from_secs(20), || office.count() == 3);
+    wait_for("the postmaster's mail", || office.count() == 3);
     assert!(office.taken().iter().all(|taken| taken.recipient == "admin"));
 
     nodes.set_route(".plain.test", &["--mx"]);
@@ -60,6 +60,6 @@ fn a_backup_mx_knows_itself_by_name_and_address() {
     send_to(&nodes, "r@m-stranger.plain.test");
     wait_logged(&nodes, "r@m-stranger.plain.test", "status=sent");
     let primary = Customer::start_at("127.0.3.1:25");
-    wait_for("the primary to get its mail", Duration::from_secs(30), || primary.count() == 6);
+    wait_for("the primary to get its mail", || primary.count() == 6);
     assert_eq!(isp.count(), 1);
 }

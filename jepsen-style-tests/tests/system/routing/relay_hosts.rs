@@ -74,7 +74,7 @@ fn postfix_with_a_self_signed_certificate_knows_us_by_ours() {
     assert!(printed(&nodes, "status").contains(unused));
     let fitting = printed(&nodes, "route set login.example --to smart.example:587");
     assert!(fitting.contains("a host has a login") && !fitting.contains(unused), "{fitting}");
-    wait_for("the warning to end", Duration::from_secs(20), || !printed(&nodes, "status").contains(unused));
+    wait_for("the warning to end", || !printed(&nodes, "status").contains(unused));
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn postfix_takes_the_notice_about_a_message_with_overlong_lines() {
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
     assert_eq!(client.transact("long", &["bounce"], mail.as_bytes()).outcome, Outcome::Ok);
     wait_logged(&nodes, "sender@client.test.example", "status=sent");
-    wait_for("the reference to the message", Duration::from_secs(20), || {
+    wait_for("the reference to the message", || {
         postfix.maillog().contains("In-Reply-To: <long@client.test.example>")
     });
 }

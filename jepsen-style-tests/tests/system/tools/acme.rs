@@ -12,7 +12,7 @@ use jepsen_style_tests::tools::{programs, secret, signal, unpacked, wait_for};
 use serde_json::json;
 
 use super::monitoring::Background;
-use super::{TIMEOUT, said};
+use super::said;
 
 const LIFETIME_S: u64 = 24;
 
@@ -33,7 +33,7 @@ fn start_pebble(program: &Path, nodes: &Nodes, dns: &ZoneServer) -> Background {
     let pebble = Background(pebble.unwrap());
     let fetch =
         "curl -s --noproxy '*' --cacert pki/ca.crt https://127.0.0.1:15000/roots/0 | tee root.pem || true";
-    wait_for("pebble", TIMEOUT, || shell(nodes.dir(), fetch).contains("CERTIFICATE"));
+    wait_for("pebble", || shell(nodes.dir(), fetch).contains("CERTIFICATE"));
     pebble
 }
 
@@ -84,7 +84,7 @@ fn each_node_gets_and_renews_a_certificate_whichever_node_is_asked() {
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
 
-    let wait_status = |text: &str| wait_for(text, TIMEOUT, || said(&nodes.ask(&["status"])).contains(text));
+    let wait_status = |text: &str| wait_for(text, || said(&nodes.ask(&["status"])).contains(text));
     wait_status("PROBLEM: node 1: it has no certificate from ACME yet: mx.holdfast.test: has no address");
     let log = || fs::read_to_string(nodes.dir().join("pebble.log")).unwrap();
     assert!(!log().contains("Added order"), "a name without an address must cost no order");
@@ -93,18 +93,18 @@ fn each_node_gets_and_renews_a_certificate_whichever_node_is_asked() {
     let of_mx = |id| serial(&nodes, &format!("{} -starttls smtp", nodes.smtp(id)), "mx.holdfast.test");
     let mut first = None;
     for id in 1..=3 {
-        wait_for("a certificate", TIMEOUT, || of_mx(id).is_some());
+        wait_for("a certificate", || of_mx(id).is_some());
         first = first.or(of_mx(1));
         assert!(serial(&nodes, &format!("127.0.0.{id}:443"), "panel.holdfast.test").is_some());
     }
     let only_rsa = format!("{} -starttls smtp -tls1_2 -cipher aRSA", nodes.smtp(1));
-    wait_for("the one for RSA", TIMEOUT, || serial(&nodes, &only_rsa, "mx.holdfast.test").is_some());
+    wait_for("the one for RSA", || serial(&nodes, &only_rsa, "mx.holdfast.test").is_some());
     let keys = tlsa_keys(&nodes);
     assert!(keys.len() == 2 && keys.is_disjoint(&peer_keys), "the public keys are not the peers'");
     let records = holdfast(&["tls", "tlsa", "--config", &nodes.config(2)]).stdout;
     assert!(String::from_utf8(records).unwrap().contains(&record));
 
-    wait_for("a renewal", TIMEOUT, || of_mx(1).is_some_and(|now| Some(now) != first));
+    wait_for("a renewal", || of_mx(1).is_some_and(|now| Some(now) != first));
     assert_eq!(tlsa_keys(&nodes), keys, "TLSA records stay valid");
     assert!(log().contains("renewalInfo") && log().contains("is a replacement of"), "{}", log());
     assert!(
@@ -120,7 +120,7 @@ fn each_node_gets_and_renews_a_certificate_whichever_node_is_asked() {
     let is_served = format!("openssl s_client -connect {} -starttls smtp </dev/null 2>&1", nodes.smtp(1));
     assert!(shell(nodes.dir(), &is_served).contains("Pebble") && tlsa_keys(&nodes) == keys);
     assert!(signal("CONT", pebble.0.id()));
-    wait_for("new public keys", TIMEOUT, || tlsa_keys(&nodes).is_disjoint(&keys) && of_mx(1).is_some());
+    wait_for("new public keys", || tlsa_keys(&nodes).is_disjoint(&keys) && of_mx(1).is_some());
 
     drop(pebble);
     wait_status("node 1: its certificate from ACME was not renewed: connect to 127.0.0.1:14000");

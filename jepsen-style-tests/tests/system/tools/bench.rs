@@ -11,7 +11,7 @@ use jepsen_style_tests::tools::free_port;
 use serde_json::Value;
 
 use super::monitoring::Background;
-use super::{NOWHERE, TIMEOUT, assert_fails, said};
+use super::{NOWHERE, assert_fails, said};
 
 fn bench(words: &str) -> Output {
     holdfast(&Vec::from_iter(format!("bench {words}").split(' ')))
@@ -40,7 +40,7 @@ fn the_counts_agree_with_those_of_the_cluster_and_the_destination() {
 
     let output = bench(&format!("{send} --messages 20 --domain test.example --recipients 3 --size 20KiB"));
     assert!(said(&output).contains("accepted     20 of 20 in"), "{}", said(&output));
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     assert_eq!(customer.count(), 60);
     assert!(customer.taken().iter().all(|copy| (20_480..21_000).contains(&copy.octets.len())));
 
@@ -48,7 +48,7 @@ fn the_counts_agree_with_those_of_the_cluster_and_the_destination() {
     let count = |text: &str| (1..=3).map(|id| nodes.maillog(id).matches(text).count()).sum::<usize>();
     let before = count(": connect from");
     let found = report(&format!(
-        "{send} --messages 30 --sink {sink} --subdomains 2 --per-connection 1 --sink-delay-ms 200"
+        "{send} --messages 30 --sink {sink} --starttls --subdomains 2 --per-connection 1 --sink-delay-ms 200"
     ));
     assert!(found["delivered"]["latency_ms"]["p50"].as_f64() >= Some(200.0), "{found}");
     assert!(count(": connect from") >= before + 30 && count("to=<user1@d2.bench.test>") > 0);

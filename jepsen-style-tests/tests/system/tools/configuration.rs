@@ -8,7 +8,7 @@ use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
 use jepsen_style_tests::tools::{programs, wait_for};
 
-use super::{NOWHERE, TIMEOUT, assert_fails, json, pipe, run, said, send};
+use super::{NOWHERE, assert_fails, json, pipe, run, said, send};
 
 #[test]
 fn an_export_applies_without_a_change_and_restores_everything() {
@@ -64,7 +64,7 @@ fn status_names_versions_and_each_setting_that_drifts() {
     assert!(json(&nodes, "upgrade plan")[0]["next"].is_null());
     let mut nodes = nodes;
     nodes.kill(3);
-    wait_for("a warning", TIMEOUT, || said(&nodes.ask(&["upgrade", "plan"])).contains("stop no node now"));
+    wait_for("a warning", || said(&nodes.ask(&["upgrade", "plan"])).contains("stop no node now"));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_host_in_the_hosts_file_needs_no_name_server() {
     let customer = Customer::start();
     nodes.route("test.example", &customer.address().replace("127.0.0.1", "store.inside.example"));
     send(&nodes, "app", "one", &["r"], 900);
-    wait_for("the delivery", TIMEOUT, || customer.count() == 1);
+    wait_for("the delivery", || customer.count() == 1);
 
     silent.set_nonblocking(true).unwrap();
     let mut query = [0; 512];

@@ -10,7 +10,7 @@ use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
 use jepsen_style_tests::tools::{faketime, needed, program, wait_for};
 
-use super::{TIMEOUT, said};
+use super::said;
 
 /// Returns the lines of node 1's report that are not `ok`. The disk is the machine's matter.
 fn problems(nodes: &Nodes) -> String {
@@ -56,7 +56,7 @@ fn faults_are_found_in_a_running_cluster() {
     nodes.wait_accepting();
     nodes.wait_healthy();
     let is_expected = |line: &str| [" limits ", "run on one machine"].iter().any(|it| line.contains(it));
-    wait_for("a clean report", TIMEOUT, || problems(&nodes).lines().all(is_expected));
+    wait_for("a clean report", || problems(&nodes).lines().all(is_expected));
 
     nodes.kill(3);
     assert_found(&nodes, &["FAILED   peers     node 3 at"]);

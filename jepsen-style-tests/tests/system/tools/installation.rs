@@ -35,7 +35,7 @@ impl Service {
     fn wait(&self, state: &str) -> String {
         let mut all = String::new();
         let mut message = [0; 256];
-        wait_for(state, TIMEOUT, || {
+        wait_for(state, || {
             let length = self.1.recv(&mut message).unwrap();
             all += &String::from_utf8_lossy(&message[..length]);
             all.contains(state)
@@ -87,7 +87,7 @@ fn bundles_make_a_cluster_that_reports_to_systemd() {
     let others = [start(2), start(3)];
     others.iter().chain([&first]).for_each(|node| drop(node.wait("READY=1")));
     let check = ["status", "--check", "--config", &path("operator/node.toml")];
-    wait_for("a healthy cluster", TIMEOUT, || holdfast(&check).status.success());
+    wait_for("a healthy cluster", || holdfast(&check).status.success());
 
     // A mount namespace gives each command an `/etc` of its own.
     let on_machine = |script: &str| {
@@ -125,9 +125,7 @@ fn the_kernel_is_told_not_to_dump_the_program() {
         }
         let mut child = command.spawn().unwrap();
         let status = format!("/proc/{}/status", child.id());
-        wait_for("it to read its input", TIMEOUT, || {
-            fs::read_to_string(&status).unwrap().contains("S (sleeping)")
-        });
+        wait_for("it to read its input", || fs::read_to_string(&status).unwrap().contains("S (sleeping)"));
         let owner = fs::metadata(&status).unwrap().uid();
         drop((child.kill(), child.wait()));
         assert_eq!(owner == 0, is_protected, "HOLDFAST_DUMPABLE={dumpable}");

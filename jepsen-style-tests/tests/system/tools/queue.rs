@@ -10,7 +10,7 @@ use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
 
-use super::{NOWHERE, TIMEOUT, assert_fails, json, pipe, run, said, send};
+use super::{NOWHERE, assert_fails, json, pipe, run, said, send};
 
 fn id(sent: &Sent) -> &str {
     sent.id.as_deref().unwrap()
@@ -34,16 +34,16 @@ fn p1_paused_and_held_mail_outlasts_its_lifetime_and_a_restart() {
     nodes.set_route("test.example", &["--lifetime", "2s"]);
     restart_all(&mut nodes);
     let age = || json(&nodes, "queue list").last().map(|newest| newest["age_s"].as_u64().unwrap());
-    wait_for("twice the lifetime", TIMEOUT, || age().is_none_or(|seconds| seconds > 4));
+    wait_for("twice the lifetime", || age().is_none_or(|seconds| seconds > 4));
     assert_eq!((nodes.queued(), customer.connections()), (Some(10), 0));
     assert!(run(&nodes, "status").contains("paused: test.example"));
 
     run(&nodes, "route resume test.example");
-    wait_for("all but the held mail", TIMEOUT, || nodes.queued() == Some(3));
+    wait_for("all but the held mail", || nodes.queued() == Some(3));
     judge(&history[3..], &customer.taken()).assert_good();
     restart_all(&mut nodes);
     assert_eq!(run(&nodes, "queue release --state held"), "3 released\n");
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
     assert_eq!(senders.count(), 0, "nothing was returned");
 }
@@ -100,12 +100,12 @@ fn bounce_and_expire_tell_the_sender_and_touch_only_the_selected_recipients() {
     .enumerate()
     {
         assert!(run(&nodes, &format!("queue {command} --yes")).starts_with("1 "));
-        wait_for("the notice", TIMEOUT, || senders.count() > number);
+        wait_for("the notice", || senders.count() > number);
         let notice = String::from_utf8(senders.taken()[number].octets.clone()).unwrap();
         assert!(words.iter().all(|word| notice.contains(word)), "{notice}");
         assert_eq!(notice.matches("Final-Recipient").count(), 1, "{notice}");
     }
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     assert!(log(&nodes).contains("status=bounced (by operator: 5.7.1 closed)"));
 }
 
@@ -140,7 +140,7 @@ fn shape_status_and_top_say_what_waits_for_whom() {
     nodes.route("clinic.example", NOWHERE);
     run(&nodes, "route pause clinic.example --because migration");
     let first = send(&nodes, "app", "a", &["a", "b", "c", "a@clinic.example"], 900);
-    wait_for("a failed attempt", TIMEOUT, || json(&nodes, "queue shape")[0]["domains"][0]["state"] == "down");
+    wait_for("a failed attempt", || json(&nodes, "queue shape")[0]["domains"][0]["state"] == "down");
     let shape = &json(&nodes, "queue shape")[0];
     let row = |n: usize| ["domain", "recipients"].map(|key| shape["domains"][n][key].to_string()).join(" ");
     assert_eq!([row(0), row(1)], ["\"test.example\" 3", "\"clinic.example\" 1"]);

@@ -12,7 +12,7 @@ use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{programs, wait_for};
 
 use super::monitoring::Background;
-use super::{TIMEOUT, assert_fails, json, said};
+use super::{assert_fails, json, said};
 
 /// Returns the values of each name and type in a zone file.
 fn records(zone: &str) -> BTreeMap<(String, String), Vec<String>> {
@@ -40,14 +40,14 @@ fn the_service_works_once_its_records_are_published_and_doctor_names_each_missin
     shell(nodes.dir(), "ip address add 44.3.4.1 dev lo");
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
-    wait_for("the first key", TIMEOUT, || said(&nodes.ask(&["status"])).contains("DNS lacks the record"));
+    wait_for("the first key", || said(&nodes.ask(&["status"])).contains("DNS lacks the record"));
 
     let zone = records(&fs::read_to_string(nodes.dir().join("dns.zone")).unwrap());
     let publish = |(name, kind): &(String, String), values: &[String]| {
         dns.set(name, kind, &Vec::from_iter(values.iter().map(String::as_str)))
     };
     zone.iter().for_each(|(record, values)| publish(record, values));
-    wait_for("a sound service", TIMEOUT, || nodes.ask(&["status", "--check"]).status.success());
+    wait_for("a sound service", || nodes.ask(&["status", "--check"]).status.success());
     assert!(json(&nodes, "status")[0]["nodes"][0]["at_rest"]["key"].is_string());
     let complaints = || {
         let report = said(&nodes.ask(&["doctor"]));
@@ -120,7 +120,7 @@ fn the_service_works_once_its_records_are_published_and_doctor_names_each_missin
     let mut store = Command::new(binary());
     store.args(["logs", "run", "--config"]).arg(nodes.dir().join("logs.toml")).stderr(Stdio::null());
     let _store = Background(store.spawn().unwrap());
-    wait_for("the log store", TIMEOUT, || nodes.ask(&["logs", "status"]).status.success());
+    wait_for("the log store", || nodes.ask(&["logs", "status"]).status.success());
     let file = |name: &str| nodes.dir().join(name).display().to_string();
     let identity = file("pki/operator-backup.pem");
     let key = file("backup.key");

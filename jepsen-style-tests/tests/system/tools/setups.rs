@@ -171,13 +171,11 @@ fn a_backup_mx_holds_mail_until_the_server_returns() {
     drop(server);
     hand_to(&stranger, "kim@example.net", "ann@example.org");
     let [list] = blocks(BACKUP_MX, "See that it works", "sh");
-    wait_for("the message to wait", TIMEOUT, || {
-        world.machines.run(OPERATOR, list).contains("ann@example.org")
-    });
+    wait_for("the message to wait", || world.machines.run(OPERATOR, list).contains("ann@example.org"));
     world.assert_no_word_of_customers();
     let _server = world.server(SERVER, "example.org", world.inbox.address(), "");
     assert!(world.arrival().contains("(Holdfast)"));
-    wait_for("an empty list", TIMEOUT, || !world.machines.run(OPERATOR, list).contains("ann@example.org"));
+    wait_for("an empty list", || !world.machines.run(OPERATOR, list).contains("ann@example.org"));
     hand_to(&stranger, "kim@example.net", "ann@example.org");
     assert!(!world.arrival().contains("(Holdfast)"), "senders prefer the server");
 }

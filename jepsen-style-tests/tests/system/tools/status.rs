@@ -67,7 +67,7 @@ fn status_after_a_restart_is_stale_until_it_counts_all_mail() {
         nodes.wait_accepting();
     }
     assert!(nodes.insist(&["route", "resume", "test.example"]).status.success());
-    nodes.wait_drained(TIMEOUT);
+    nodes.wait_drained();
     judge(&history, &customer.taken()).assert_good();
 }
 

@@ -9,7 +9,7 @@ use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::wait_for;
 
 use super::monitoring::Background;
-use super::{TIMEOUT, assert_fails, said};
+use super::{assert_fails, said};
 
 #[test]
 fn a_node_listens_on_both_ip_versions_and_a_clash_is_refused_by_check() {
@@ -40,7 +40,7 @@ fn the_units_reload_fails_if_the_node_cannot_use_its_files() {
         .stderr(Stdio::null());
     let node = Background(run.spawn().unwrap());
     (2..=3).for_each(|id| nodes.start(id));
-    wait_for("node 1", TIMEOUT, || nodes.dir().join("reload-result").exists());
+    wait_for("node 1", || nodes.dir().join("reload-result").exists());
     let good = fs::read_to_string(nodes.config(1)).unwrap();
     let reload = |more: &str| {
         fs::write(nodes.config(1), format!("{good}\n{more}\n")).unwrap();

@@ -1,6 +1,6 @@
 //! Outgoing mail, keys and credentials outlive a datacenter, a cluster and a version.
 
-use jepsen_style_tests::fleet::{Fleet, PATIENCE};
+use jepsen_style_tests::fleet::Fleet;
 use jepsen_style_tests::kept;
 use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::smarthost::Login;
@@ -27,7 +27,7 @@ impl Sending {
         let replica = panel.api().on(fleet.number("lv", 1));
         let limits = format!("{}/sending-limits", tenant.path);
         panel.limit(tenant, json!({ "sender_per_hour": 10 }));
-        wait_for("the replica", PATIENCE, || replica.get(&limits).json()["sender_per_hour"] == 10);
+        wait_for("the replica", || replica.get(&limits).json()["sender_per_hour"] == 10);
         let [mut at_la, mut at_lv] = ["la", "lv"].map(|name| login.connect(fleet.nodes(name), 1));
         at_la.send_as("colleague@bolt.example", "waits-patient@far.example").unwrap();
         at_la.send_as(STOLEN, "waits-victim@far.example").unwrap();
@@ -36,10 +36,10 @@ impl Sending {
         assert_eq!(passed, 9, "lv borrows what la has not used");
         let suspension = format!("{}/suspensions/{}", tenant.path, panel.wait_suspension(tenant));
         assert_refused(at_la.send_as(STOLEN, "bob@far.example"), SUSPENDED);
-        wait_for("the count of both", PATIENCE, || replica.get(&suspension).json()["waiting"] == 10);
+        wait_for("the count of both", || replica.get(&suspension).json()["waiting"] == 10);
         assert_eq!(replica.get(&format!("{}/sending", tenant.domain_path)).json()["recipients_this_day"], 11);
         replica.post(&format!("{suspension}/remove-mail"), Value::Null).assert_ok();
-        wait_for("the removal in both", PATIENCE, || panel.api().get(&suspension).json()["waiting"] == 0);
+        wait_for("the removal in both", || panel.api().get(&suspension).json()["waiting"] == 0);
         panel.wait_mail(&tenant.administrator, 1);
         Sending(sender)
     }
@@ -62,7 +62,7 @@ fn p1_a_backup_restores_keys_credentials_and_suspensions() {
     panel.limit(&tenant, json!({ "sender_per_hour": 1 }));
     login.connect(&panel.nodes, 1).send_as(ANN, "before@far.example").unwrap();
     panel.wait_suspension(&tenant);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     let file = panel.nodes.dir().join("all.backup").display().to_string();
     println!("{}", said(&panel, &format!("backup {file}")));
     panel.nodes.kill_all();

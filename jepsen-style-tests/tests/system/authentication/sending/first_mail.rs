@@ -4,7 +4,7 @@ use std::process::Command;
 
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::panel::smarthost::{self, Login, OURS, letter};
-use jepsen_style_tests::panel::{PATIENCE, Panel, Person, Response, Tenant};
+use jepsen_style_tests::panel::{Panel, Person, Response, Tenant};
 use jepsen_style_tests::peers::exim::Exim;
 use jepsen_style_tests::peers::knot::certificate;
 use jepsen_style_tests::peers::postfix::Postfix;
@@ -70,7 +70,7 @@ fn the_page_leads_to_a_signed_mail_and_its_ticks_follow_dns() {
     let (login, _) = create_login(&admin, &acme);
     let mut client = login.connect(&panel.nodes, 1);
     assert_refused(client.send_as(ANN, "bob@far.example"), "450 4.7.1 The domain has no active DKIM key");
-    wait_for("the refusal on the page", PATIENCE, || page().text().contains("450 4.7.1"));
+    wait_for("the refusal on the page", || page().text().contains("450 4.7.1"));
     let pending = panel.api().get(&path);
     panel.dns.set(&pending.string("/keys/0/name"), "TXT", &[&pending.string("/keys/0/value")[..255]]);
     page().assert_text("cut it at 255 characters");
@@ -81,14 +81,14 @@ fn the_page_leads_to_a_signed_mail_and_its_ticks_follow_dns() {
     assert!(mail.starts_with("DKIM-Signature: ") && mail.contains("d=acme.example;"), "{mail}");
     assert!(mail.contains("\nDate: ") && mail.contains("\nMessage-ID: <"), "{mail}");
     let line = format!("outgoing, customer={}, credential={}, signed={key}", acme.id, login.user);
-    wait_for("the trace", PATIENCE, || said(&panel, &format!("trace {id}")).contains(&line));
+    wait_for("the trace", || said(&panel, &format!("trace {id}")).contains(&line));
     assert_eq!(panel.api().get(&path).json()["credentials"][0]["recipients_this_hour"], 1);
     assert!(!files_contain(&panel.nodes.data(1), login.password.as_bytes()));
     assert!(!panel.logs().contains(&login.password));
 
     let ours = format!("_spf.{OURS}");
     panel.dns.set(&ours, "TXT", &["v=spf1 ip4:192.0.2.0/30 -all"]);
-    wait_for("our addresses", PATIENCE, || panel.api().get("/egress").body.contains("192.0.2.3"));
+    wait_for("our addresses", || panel.api().get("/egress").body.contains("192.0.2.3"));
     let [_, dmarc] = ["/spf/record", "/dmarc/record"].map(publish);
     page().assert_text("All four steps are done");
 
@@ -109,7 +109,7 @@ fn the_page_leads_to_a_signed_mail_and_its_ticks_follow_dns() {
     page().assert_text("2 of 4 steps");
     panel.dns.set(&key, "TXT", &[]);
     page().assert_text("1 of 4 steps");
-    wait_for("a warning with the lost record", PATIENCE, || {
+    wait_for("a warning with the lost record", || {
         panel
             .mails(&acme.administrator)
             .iter()
@@ -157,7 +157,7 @@ fn postfix_exim_and_msmtp_send_at_587_and_465() {
         .stdin(std::fs::File::open(format!("{dir}/letter")).unwrap())
         .output();
     assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{output:?}");
-    wait_for("an attempt of Postfix", PATIENCE, || postfix.maillog().contains("status="));
+    wait_for("an attempt of Postfix", || postfix.maillog().contains("status="));
     println!("{}{}", postfix.maillog(), exim.log());
     for to in ["msmtp", "exim", "postfix"] {
         assert!(dkimpy.accepts(&record, arrived(&panel, to).as_bytes()), "{}", arrived(&panel, to));

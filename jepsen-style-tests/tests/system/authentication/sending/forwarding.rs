@@ -1,7 +1,7 @@
 //! Forwarded mail, its bounces, and headers that the next server would repair.
 
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::smarthost::letter;
-use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::tools::{free_port, wait_for};
 use serde_json::json;
@@ -73,7 +73,7 @@ fn forwarding_vouches_for_no_stranger_and_opens_no_relay() {
     let looped = "Received: by box\r\n".repeat(200) + &letter(ANN);
     assert_refused(server.send("cy@acme.example", "out@far.example", &looped), "554 5.4.6");
     for cause in ["allows forwarded mail", "550 5.1.3", "554 5.4.6"] {
-        wait_for(&format!("the mail about {cause}"), PATIENCE, || {
+        wait_for(&format!("the mail about {cause}"), || {
             let mails = panel.mails(&tenant.administrator);
             mails.iter().any(|it| it.header.contains("We refused") && it.body.contains(cause))
         });

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::panel::smarthost::letter;
-use jepsen_style_tests::panel::{PATIENCE, Panel, Response};
+use jepsen_style_tests::panel::{Panel, Response};
 use jepsen_style_tests::peers::exim::Exim;
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::tools::wait_for;
@@ -49,7 +49,7 @@ fn every_message_arrives_or_its_sender_is_told(start: fn(Setup<'_>) -> Option<Lo
     let dir = tempfile::tempdir().unwrap();
     let admin = panel.administrator(&tenant);
     std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o777)).unwrap();
-    wait_for("our addresses", PATIENCE, || panel.api().get("/egress").json()["complete"] == true);
+    wait_for("our addresses", || panel.api().get("/egress").json()["complete"] == true);
     let setup = Setup {
         panel,
         credential: create_login(&admin, &tenant).1,
@@ -79,7 +79,7 @@ fn every_message_arrives_or_its_sender_is_told(start: fn(Setup<'_>) -> Option<Lo
     }
     let note = arrived(panel, "of-away");
     assert!(note.contains("Back on Monday") && dkimpy.accepts(&record, note.as_bytes()), "{note}");
-    wait_for("the group's local member", PATIENCE, || {
+    wait_for("the group's local member", || {
         std::fs::read_to_string(dir.path().join("ann")).is_ok_and(|it| it.contains("of-ward"))
     });
 
@@ -93,7 +93,7 @@ fn every_message_arrives_or_its_sender_is_told(start: fn(Setup<'_>) -> Option<Lo
     let rewritten = senders.iter().find(|it| it.contains("=of-locum@")).unwrap().to_lowercase();
     panel.stranger(3).send("", &rewritten, &letter("mailer-daemon@far.example")).unwrap();
     assert!(arrived(panel, "of-locum").contains("mailer-daemon@far.example"));
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! A customer sends only as its proven domains, and nothing foreign is signed.
 
-use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::smarthost::{self, Login, OURS, Submitter, letter};
 use jepsen_style_tests::run::sender::Client;
@@ -74,7 +73,7 @@ fn no_credential_gets_a_signature_of_a_foreign_domain() {
         );
         assert_refused(result, "550 5.7.1");
     }
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert!(panel.mails("odd").is_empty() && panel.mails(&format!("r{}", accepted.len())).is_empty());
 }
 
@@ -94,9 +93,7 @@ fn a_credential_works_only_while_and_where_it_is_allowed() {
     let network = panel.credential(&tenant, json!({ "kind": "network", "networks": ["127.0.0.0/24"] }));
     assert_refused(stranger().send_as(ANN, "bob@far.example"), "450 4.7.1 Support has not approved");
     assert!(said(&panel, "sending list").contains(&format!("holdfast sending approve {}", network.user)));
-    wait_for("the mail to staff", PATIENCE, || {
-        panel.mails("root").iter().any(|it| it.body.contains(&network.user))
-    });
+    wait_for("the mail to staff", || panel.mails("root").iter().any(|it| it.body.contains(&network.user)));
     let mail = panel.mails("root").into_iter().find(|it| it.body.contains(&network.user)).unwrap();
     panel.superuser().browser.open(&mail.link()).assert_ok().assert_text("Approve addresses");
     assert_eq!(panel.api().get("/customers?state=approval").string("/items/0/id"), tenant.id);
@@ -164,7 +161,7 @@ fn a_cloud_address_alone_proves_no_tenant() {
     for replayed in [other.into(), format!("{own}\r\nX-MS-Exchange-CrossTenant-Id: {other}")] {
         assert_refused(send(&replayed, acme, "now"), "550 5.7.1");
     }
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert_eq!(panel.mails("bob").len(), 2);
 
     let report = |tenant| {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::smarthost::{KEY_FILE, WRAPPING_KEY, letter};
-use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::tools::{faketime, secret, signal, wait_for};
 
@@ -69,7 +69,7 @@ fn keys_rotate_lapse_and_are_revoked_while_mail_waits() {
     let second = panel.dkim_key(&tenant.domain_path);
     send("first").unwrap();
     set_clocks(2);
-    wait_for("the successor", PATIENCE, || panel.api().get(&keys).json()["items"][0]["state"] == "retired");
+    wait_for("the successor", || panel.api().get(&keys).json()["items"][0]["state"] == "retired");
     send("second").unwrap();
     let revoked = panel.api().delete(&format!("{keys}/{}", second.0.split('.').next().unwrap()));
     assert_eq!(revoked.json()["waiting"], 1, "{revoked}");
@@ -81,9 +81,7 @@ fn keys_rotate_lapse_and_are_revoked_while_mail_waits() {
     panel.api().get(&keys).assert_ok();
     send("grace").unwrap();
     set_clocks(75);
-    wait_for("the lapse", PATIENCE, || {
-        send("late").is_err_and(|reply| reply.contains("DKIM record is gone"))
-    });
+    wait_for("the lapse", || send("late").is_err_and(|reply| reply.contains("DKIM record is gone")));
     panel.dns.set(&third.0, "TXT", &[&third.1]);
     panel.api().get(&keys).assert_ok();
     send("mended").unwrap();
@@ -105,7 +103,7 @@ fn keys_move_to_a_new_wrapping_key_and_the_old_one_stays_until_then() {
         assert!(ids.iter().all(|id| signal("HUP", panel.nodes.pid(*id).unwrap())));
     };
     let wait_status = |panel: &Panel, words: &str, is_there: bool| {
-        wait_for(words, PATIENCE, || said(panel, "status").contains(words) == is_there);
+        wait_for(words, || said(panel, "status").contains(words) == is_there);
     };
     let send = |panel: &Panel, id| login.connect(&panel.nodes, id).send_as(ANN, "bob@far.example");
 
@@ -135,7 +133,7 @@ fn keys_move_to_a_new_wrapping_key_and_the_old_one_stays_until_then() {
     panel.nodes.wait_accepting();
     catch_up(&panel);
     (1..=3).for_each(|id| drop(send(&panel, id).unwrap()));
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     assert!(panel.mails("bob").iter().all(|mail| mail.header.starts_with("DKIM-Signature")));
 }
 

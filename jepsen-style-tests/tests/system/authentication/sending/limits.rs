@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use jepsen_style_tests::panel::{PATIENCE, Panel};
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::tools::wait_for;
 use serde_json::json;
 
@@ -27,7 +27,7 @@ fn a_stolen_login_stops_at_its_limit_although_the_leader_dies() {
                 }
             });
         }
-        wait_for("the burst", PATIENCE, || accepted.load(Ordering::Relaxed) >= 10);
+        wait_for("the burst", || accepted.load(Ordering::Relaxed) >= 10);
         panel.nodes.kill(leader);
     });
     panel.nodes.start(leader);
@@ -47,11 +47,11 @@ fn a_stolen_login_stops_at_its_limit_although_the_leader_dies() {
     let path = format!("{}/suspensions/{}", tenant.path, panel.wait_suspension(&tenant));
     assert_eq!(panel.api().get(&path).json()["waiting"], LIMIT);
     browser.submit(browser.open(&warning.link()).form("Remove")).assert_ok();
-    wait_for("the removal", PATIENCE, || panel.nodes.queued() == Some(1));
+    wait_for("the removal", || panel.nodes.queued() == Some(1));
     browser.submit(browser.open(&warning.link()).form("Resume")).assert_ok();
     client.send_as(ANN, "waits-resumed@far.example").unwrap();
     panel.server.set_refusal("RCPT TO:<waits", None);
-    panel.nodes.wait_drained(PATIENCE);
+    panel.nodes.wait_drained();
     let counts = ["waits-victim", "waits-patient", "waits-resumed", ANN, &tenant.administrator];
     assert_eq!(counts.map(|to| panel.mails(to).len()), [0, 1, 1, 0, 2]);
 }

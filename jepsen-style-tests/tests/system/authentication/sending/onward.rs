@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use jepsen_style_tests::machines::network;
-use jepsen_style_tests::panel::{PATIENCE, PEOPLE, Panel};
+use jepsen_style_tests::panel::{PEOPLE, Panel};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::tools::{program, wait_for};
 use serde_json::json;
@@ -41,7 +41,7 @@ fn attempt(panel: &Panel, to: &str) -> String {
             .find(|it| it.contains(&format!("to=<{to}>")) && it.contains("status="))
             .map(String::from)
     };
-    wait_for(&format!("an attempt at {to}"), PATIENCE, || find().is_some());
+    wait_for(&format!("an attempt at {to}"), || find().is_some());
     find().unwrap()
 }
 
@@ -105,7 +105,7 @@ fn a_burst_does_not_delay_another_customer_at_the_same_destination() {
     (0..400).for_each(|n| drop(client.send_as(ANN, &format!("stall{n}@far.example")).unwrap()));
     bank.login.connect(&panel.nodes, 1).send_as("teller@bank.example", "urgent@far.example").unwrap();
     let place = || far.taken().iter().position(|it| it.recipient == "urgent");
-    wait_for("the other customer's mail", PATIENCE, || place().is_some());
+    wait_for("the other customer's mail", || place().is_some());
     println!("it has overtaken {} of 400 messages", 400 - place().unwrap());
     assert!(place() < Some(300));
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jepsen_style_tests::panel::{Mail, PATIENCE, Response, html};
+use jepsen_style_tests::panel::{Mail, Response, html};
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
@@ -185,7 +185,7 @@ fn mail_faults(World { panel, reseller, .. }: &World) -> Vec<String> {
     furnish(panel, &tenant);
     panel.furnish_sending(&tenant);
     panel.mailbox_user("info@hostile.example");
-    wait_for("the test mail", PATIENCE, || panel.mails("sales").len() > test_mails);
+    wait_for("the test mail", || panel.mails("sales").len() > test_mails);
     let mails: Vec<_> = panel.server.taken().iter().map(|taken| Mail::parse(&taken.octets)).collect();
     assert!(mails.iter().any(|mail| mail.body.contains("<script>")), "no mail names the customer");
     assert!(mails.iter().any(|mail| mail.html.contains("&lt;script&gt;")), "no HTML names the customer");

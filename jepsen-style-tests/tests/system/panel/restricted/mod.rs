@@ -5,7 +5,7 @@
 mod crawl;
 
 use crawl::{Crawler, Target, differences};
-use jepsen_style_tests::panel::{Api, PATIENCE, Panel, Person, Tenant};
+use jepsen_style_tests::panel::{Api, Panel, Person, Tenant};
 use jepsen_style_tests::peers::odd_issuer::OddIssuer;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
@@ -116,7 +116,7 @@ impl World {
         let world = World { panel, clinic, issuer, reseller: reseller.id, readers };
         world.relay(world.panel.api(), &world.clinic.domain_path, "relay.example");
         world.send("desk@clinic.example");
-        world.panel.nodes.wait_drained(PATIENCE);
+        world.panel.nodes.wait_drained();
         wait_figure(world.panel.api(), &world.clinic.domain_path, "/total/delivered", 1);
         world
     }
@@ -154,7 +154,7 @@ impl World {
         // The test's mail server offers no TLS, so this mail waits.
         key.put(&format!("{stalled}/route"), json!({ "hosts": hosts, "tls": "require" })).assert_ok();
         self.send("waiting@stalled.example");
-        wait_for("a deferral", PATIENCE, || panel.logs().contains("status=deferred"));
+        wait_for("a deferral", || panel.logs().contains("status=deferred"));
 
         // The customer also touches what unmarked staff do see, and marked staff work on it.
         key.post(&format!("{}/domains", tenant.path), json!({ "name": "clinic.example" })).assert_ok();
@@ -223,11 +223,11 @@ impl World {
 
     /// Removes the one random fact of the cluster page: the winner of the election.
     fn lead_from_node_1(&self) {
-        wait_for("node 1 to lead", PATIENCE, || {
+        wait_for("node 1 to lead", || {
             self.panel.nodes.leader() == Some(1)
                 || self.panel.nodes.ask(&["cluster", "transfer", "--to", "1"]).status.success()
         });
-        wait_for("the cluster page to settle", PATIENCE, || {
+        wait_for("the cluster page to settle", || {
             let cluster = self.panel.api().get("/cluster").json();
             let is_settled = |(at, role): (usize, &&str)| {
                 cluster["nodes"][at]["role"] == *role && cluster["nodes"][at]["why_not"].is_null()

@@ -9,7 +9,7 @@ use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
 use jepsen_style_tests::tools::{signal, wait_for};
 
 use super::Background;
-use crate::tools::{TIMEOUT, assert_fails, run, said, send};
+use crate::tools::{assert_fails, run, said, send};
 
 /// Their lines are several times what a pipe holds.
 const MESSAGES: usize = 300;
@@ -23,10 +23,10 @@ fn a_leader_whose_standard_error_is_not_read_delivers_and_fails_the_check() {
     let third = command.args(["run", "--config", &nodes.config(3)]).stderr(Stdio::piped()).spawn();
     let mut third = Background(third.unwrap());
     (1..=2).for_each(|id| nodes.start(id));
-    wait_for("all nodes", TIMEOUT, || holdfast(&["status", "--config", &nodes.config(3)]).status.success());
+    wait_for("all nodes", || holdfast(&["status", "--config", &nodes.config(3)]).status.success());
     nodes.wait_accepting();
     nodes.route("test.example", customer.address());
-    wait_for("node 3 to lead", TIMEOUT, || nodes.ask(&["cluster", "transfer", "--to", "3"]).status.success());
+    wait_for("node 3 to lead", || nodes.ask(&["cluster", "transfer", "--to", "3"]).status.success());
 
     let count = MESSAGES.to_string();
     let sent = holdfast(&[
@@ -40,26 +40,22 @@ fn a_leader_whose_standard_error_is_not_read_delivers_and_fails_the_check() {
         &count,
     ]);
     assert!(sent.status.success(), "{}", said(&sent));
-    wait_for("all mail", TIMEOUT, || customer.count() >= MESSAGES);
-    wait_for("the problem", TIMEOUT, || {
-        run(&nodes, "status").contains("node 3: its mail log has been blocked")
-    });
+    wait_for("all mail", || customer.count() >= MESSAGES);
+    wait_for("the problem", || run(&nodes, "status").contains("node 3: its mail log has been blocked"));
     assert_fails(&nodes.ask(&["status", "--check"]), "PROBLEM");
 
     // A change of leader writes diagnostics, which wait behind the mail log.
     run(&nodes, "cluster transfer --to 1");
-    wait_for("the problem", TIMEOUT, || {
-        run(&nodes, "status").contains("its standard error has been blocked")
-    });
+    wait_for("the problem", || run(&nodes, "status").contains("its standard error has been blocked"));
     send(&nodes, "app", "later", &["later"], 300);
-    wait_for("the later mail", TIMEOUT, || customer.taken().iter().any(|taken| taken.recipient == "later"));
+    wait_for("the later mail", || customer.taken().iter().any(|taken| taken.recipient == "later"));
 
     let mut pipe = third.0.stderr.take().unwrap();
     let reader = std::thread::spawn(move || {
         let mut text = String::new();
         pipe.read_to_string(&mut text).map(|_| text)
     });
-    wait_for("a passing check", TIMEOUT, || nodes.ask(&["status", "--check"]).status.success());
+    wait_for("a passing check", || nodes.ask(&["status", "--check"]).status.success());
     drop(third);
     assert_eq!(reader.join().unwrap().unwrap().matches("acknowledged, reply=250").count(), MESSAGES);
 }
@@ -70,7 +66,7 @@ fn lines_that_a_full_disk_refuses_are_counted_and_marked() {
     let nodes = Nodes::start_with(|_, text| text.replace("node-1.maillog", "/dev/full"));
     nodes.route("test.example", customer.address());
     send(&nodes, "app", "m", &["r"], 300);
-    wait_for("the mail", TIMEOUT, || customer.count() == 1);
+    wait_for("the mail", || customer.count() == 1);
     assert_fails(&nodes.ask(&["status", "--check"]), "node 1: its mail log cannot be written");
 
     let text = fs::read_to_string(nodes.config(1)).unwrap();
@@ -81,7 +77,7 @@ fn lines_that_a_full_disk_refuses_are_counted_and_marked() {
         let counts = log.lines().filter_map(|line| line.strip_suffix(" lines dropped")?.rsplit(' ').next());
         counts.map(|count| count.parse::<u64>().unwrap()).sum()
     };
-    wait_for("a mark for each dropped line", TIMEOUT, || {
+    wait_for("a mark for each dropped line", || {
         marked() > 0
             && nodes.status().unwrap()["nodes"][0]["outputs"]["mail_log"]["dropped_lines"] == marked()
     });

@@ -13,7 +13,7 @@ use jepsen_style_tests::run::nodes::{Nodes, holdfast};
 use jepsen_style_tests::tools::{free_port, programs, wait_for};
 use serde_json::{Value, json};
 
-use super::{NOWHERE, TIMEOUT, run, said, send};
+use super::{NOWHERE, run, said, send};
 
 const CONFIG: &str = include_str!("../../../../../config/monitoring/prometheus.yml");
 const ALERTS: &str = include_str!("../../../../../config/monitoring/alerts.yml");
@@ -79,7 +79,7 @@ impl Prometheus {
     }
 
     pub(crate) fn wait(&self, expression: &str) {
-        wait_for(expression, TIMEOUT, || !self.query(expression).is_empty());
+        wait_for(expression, || !self.query(expression).is_empty());
     }
 
     /// Returns the alerts that fire, except those that a busy machine can cause.
@@ -90,7 +90,7 @@ impl Prometheus {
 
     fn wait_alerts(&self, names: &str) {
         let expected = names.split_whitespace().map(|name| format!("Holdfast{name}")).collect();
-        wait_for(&format!("exactly these alerts: {names}"), TIMEOUT, || self.alerts() == expected);
+        wait_for(&format!("exactly these alerts: {names}"), || self.alerts() == expected);
     }
 }
 

@@ -1,7 +1,7 @@
 //! The ways in which one datacenter of a fleet fails some mail, and what each light says then.
 
 use jepsen_style_tests::checkers::history::{Outcome, digest};
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
+use jepsen_style_tests::fleet::{Fleet, Setup};
 use jepsen_style_tests::panel::PEOPLE;
 use jepsen_style_tests::panel::filter::section;
 use jepsen_style_tests::panel::smarthost::{self, KEY_FILE, OURS, WRAPPING_KEY};
@@ -48,7 +48,7 @@ fn p1_mail_leaves_a_firewalled_datacenter_through_another() {
         assert_eq!(fleet.send(at, name, &["ann@clinic.example"], bytes).outcome, Outcome::Ok)
     };
     send("la", "first", 500);
-    wait_for("the evidence", PATIENCE, || api.get(&clinic.domain_path).string("/status/state") == "ok");
+    wait_for("the evidence", || api.get(&clinic.domain_path).string("/status/state") == "ok");
     site.turn_away(&[4, 5, 6]);
     fleet.run("la", "fleet init la");
     fleet.run("la", "fleet add lv");
@@ -63,7 +63,7 @@ fn p1_mail_leaves_a_firewalled_datacenter_through_another() {
 
     send("lv", "small", 500);
     send("lv", "large", 900_000);
-    wait_for("the mail", PATIENCE, || site.server.count() == 3);
+    wait_for("the mail", || site.server.count() == 3);
     assert!(site.server.taken().iter().any(|it| it.digest == Some(digest(&message("large", 900_000)))));
     wait_said(&fleet, "la", "fleet status", "lv: mail for clinic.example leaves through la");
     assert_refused(&fleet, "lv", "route check clinic.example", "its mail is delivered through la");
@@ -74,7 +74,7 @@ fn p1_mail_leaves_a_firewalled_datacenter_through_another() {
     );
 
     site.block(&[]);
-    wait_for("the direct way", PATIENCE, || !fleet.run("lv", "status").contains("leaves through"));
+    wait_for("the direct way", || !fleet.run("lv", "status").contains("leaves through"));
     fleet.run("la", "route check clinic.example");
     assert!(site.server.count() == 3 && !fleet.maillog("lv").contains("status=bounced"));
 }
@@ -100,7 +100,7 @@ fn no_light_of_a_fleet_stays_green_without_scanners() {
     ["la", "lv"].iter().for_each(|at| drop(wait_said(&fleet, at, "status", "3 of 3 scanners")));
     wait_said(&fleet, "la", "fleet availability --since 5s", "100 %");
     let wait_ready = |expected: [bool; 3]| {
-        wait_for("/ready", PATIENCE, || {
+        wait_for("/ready", || {
             [0, 1, 2].map(|at| is_ready(&format!("127.0.0.1:{}", health[at])).unwrap_or(false)) == expected
         });
     };
@@ -174,7 +174,7 @@ fn p1_an_operators_route_gets_a_detour_before_its_denial_bounces_mail() {
     assert_eq!(client.transact("two", &["ann@late.example"], &waived).outcome, Outcome::Ok);
     login.connect(fleet.nodes("lv"), 1).send_as("ann@acme.example", "bob@far.example").unwrap();
     let counts = || sites.map(|it| it.server.count());
-    wait_for("its fate", PATIENCE, || counts() == [1; 4] || fleet.maillog("lv").contains("status=bounced"));
+    wait_for("its fate", || counts() == [1; 4] || fleet.maillog("lv").contains("status=bounced"));
     assert_eq!(counts(), [1; 4]);
     assert_refused(&fleet, "la", "route check a.wide.example", "it would not go: 550 5.7.1");
     assert_refused(&fleet, "la", "route check test.example", "it defers mail from this address");
@@ -219,11 +219,11 @@ fn a_fleet_shows_a_wrong_wrapping_key_and_a_dead_job_of_another_datacenter() {
     };
     [2, 3].into_iter().for_each(|id| lose_key(&mut fleet, id));
     let uptime = fleet.nodes("lv").data(2).join("uptime");
-    wait_for("a directory in the file's place", PATIENCE, || {
+    wait_for("a directory in the file's place", || {
         std::fs::remove_file(&uptime).and_then(|()| std::fs::create_dir(&uptime)).is_ok()
     });
 
-    wait_for("both faults", PATIENCE, || fleet.run("lv", "status").matches("cannot sign").count() == 2);
+    wait_for("both faults", || fleet.run("lv", "status").matches("cannot sign").count() == 2);
     assert_refused(&fleet, "lv", "node drain 1", "no node can sign mail");
     lose_key(&mut fleet, 1);
     wait_said(&fleet, "la", "fleet status", "PROBLEM: lv cannot sign mail");
@@ -234,7 +234,7 @@ fn a_fleet_shows_a_wrong_wrapping_key_and_a_dead_job_of_another_datacenter() {
         assert!(signal("HUP", fleet.nodes("lv").pid(id).unwrap()));
     }
 
-    wait_for("the job to be the only fault", PATIENCE, || {
+    wait_for("the job to be the only fault", || {
         let status = fleet.run("la", "fleet status");
         status.contains("uptime keeps failing") && !status.contains("sign")
     });

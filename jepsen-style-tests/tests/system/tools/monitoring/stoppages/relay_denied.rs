@@ -1,7 +1,5 @@
 //! A server that greets every node, but denies relaying to some.
 
-use std::time::Duration;
-
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
@@ -9,8 +7,6 @@ use jepsen_style_tests::tools::wait_for;
 
 use super::site::{Site, bind_to_source};
 use crate::tools::said;
-
-const PATIENCE: Duration = Duration::from_secs(90);
 
 #[test]
 fn the_check_names_the_denied_nodes_and_waiting_mail_finds_the_admitted_one() {
@@ -24,7 +20,7 @@ fn the_check_names_the_denied_nodes_and_waiting_mail_finds_the_admitted_one() {
     for domain in ["plain.example", "asks.example"] {
         nodes.route(domain, &format!("127.0.0.1:{}", site.port));
     }
-    wait_for("the setting", PATIENCE, || {
+    wait_for("the setting", || {
         nodes.ask(&["route", "set", "asks.example", "--wait-if-refused", "true"]).status.success()
     });
     let send = |to| {
@@ -32,7 +28,7 @@ fn the_check_names_the_denied_nodes_and_waiting_mail_finds_the_admitted_one() {
         assert_eq!(client.transact("m", &[to], &message("m", 300)).outcome, Outcome::Ok);
     };
     send("ann@asks.example");
-    nodes.wait_drained(PATIENCE);
+    nodes.wait_drained();
 
     let leader = nodes.wait_leader();
     let admitted = leader % 3 + 1;
@@ -47,6 +43,6 @@ fn the_check_names_the_denied_nodes_and_waiting_mail_finds_the_admitted_one() {
     assert!(text.contains(&format!("if node {other} led, it would come back")), "{text}");
 
     send("bob@asks.example");
-    wait_for("the stranded mail", PATIENCE, || site.server.count() == 2);
+    wait_for("the stranded mail", || site.server.count() == 2);
     assert_eq!(nodes.wait_leader(), admitted);
 }

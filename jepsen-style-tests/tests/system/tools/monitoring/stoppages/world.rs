@@ -11,14 +11,13 @@ use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::panel::{Browser, Panel, Response};
 use jepsen_style_tests::run::nodes::{binary, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, programs, signal, wait_for};
+use jepsen_style_tests::tools::{PATIENCE, free_port, programs, signal, wait_for};
 use serde_json::{Value, json};
 
 use super::site::{Site, bind_to_source};
 use crate::tools::monitoring::{Background, Prometheus};
 use crate::tools::{run, said};
 
-const PATIENCE: Duration = Duration::from_secs(90);
 const DOMAIN: &str = "clinic.example";
 
 /// Everything that tells whether mail flows.
@@ -144,7 +143,7 @@ impl World {
     }
 
     pub(super) fn assert_nothing_lost(&self) {
-        wait_for("all accepted mail", PATIENCE, || self.arrived().is_superset(&self.accepted));
+        wait_for("all accepted mail", || self.arrived().is_superset(&self.accepted));
     }
 
     /// Reads all lights until they show `expected` together.
@@ -187,7 +186,7 @@ impl World {
 
     pub(super) fn wait_until_whole(&self) {
         let are_ready = || self.health.iter().all(|address| is_ready(address).unwrap_or(false));
-        wait_for("whole nodes", PATIENCE, || are_ready() && self.output("status --check").status.success());
+        wait_for("whole nodes", || are_ready() && self.output("status --check").status.success());
     }
 
     /// Starts a drill of one's own, and waits until its mail flows.
@@ -196,7 +195,7 @@ impl World {
             self.drill.push(Background(self.command(words).stdout(Stdio::null()).spawn().unwrap()));
         }
         let journal = self.panel.nodes.dir().join("own/journal.jsonl");
-        wait_for("the drill's mail", PATIENCE, || {
+        wait_for("the drill's mail", || {
             fs::read_to_string(&journal).is_ok_and(|records| records.matches("\"sent\"").count() >= 3)
         });
     }
@@ -229,7 +228,7 @@ impl World {
         self.edit(id, &format!("node-{id}.maillog"), "pipe");
         assert!(signal("HUP", nodes.pid(id).unwrap()));
         self.pipe = Some(pipe);
-        wait_for("the log to block", PATIENCE, || self.status_text().contains("blocked"));
+        wait_for("the log to block", || self.status_text().contains("blocked"));
     }
 
     pub(super) fn read_log(&mut self) {
@@ -251,7 +250,7 @@ impl World {
         }
         self.tracer = Some(Background(strace.spawn().unwrap()));
         let health = &self.health[self.leader as usize - 1];
-        wait_for("the leader to hang", PATIENCE, || is_ready(health).is_err());
+        wait_for("the leader to hang", || is_ready(health).is_err());
         let check = self.output("status --check");
         assert_eq!(check.status.code(), Some(1), "{}", said(&check));
     }
@@ -284,7 +283,7 @@ impl World {
         self.panel.nodes.route("busy.example", &format!("127.0.0.1:{}", busy.port));
         let recipients = Vec::from_iter((0..20).map(|n| format!("r{n}@busy.example")));
         assert!(self.offer(&Vec::from_iter(recipients.iter().map(String::as_str))));
-        wait_for("the busy domain's mail", PATIENCE, || busy.server.count() == recipients.len());
+        wait_for("the busy domain's mail", || busy.server.count() == recipients.len());
     }
 
     /// Restricts the customer. Only marked staff may then see that its mail stands still.
