@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::context::Operations;
 use super::error::OperationError;
-use super::node_file_facts::drift_of_new;
+use super::node_file_facts::{binding_for_new, drift_of_new};
 use super::node_status::NodeStatus;
 use super::succession::{check_successor, successor};
 
@@ -100,7 +100,7 @@ fn check_drift(
         );
         return Ok(());
     };
-    let differences = drift_of_new(id, settings, members);
+    let differences = drift_of_new(id, &binding_for_new(settings), members);
     if differences.is_empty() {
         return Ok(());
     }

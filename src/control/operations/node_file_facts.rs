@@ -162,6 +162,13 @@ pub(crate) fn drift(statuses: &[(u64, &NodeStatus)]) -> Vec<String> {
     settings.into_iter().filter(|(_, values)| values.len() > 1).map(describe).collect()
 }
 
+/// Returns the `settings` of a joining node that must be the members'.
+///
+/// A new node has an at-rest key. That is no reason to refuse it where the members have none yet.
+pub(crate) fn binding_for_new(settings: &str) -> String {
+    settings.split_inclusive('\n').filter(|line| line.trim_end() != "storage.key_file = set").collect()
+}
+
 /// Names each of the `settings` of the joining node `id` whose value no member has.
 pub(crate) fn drift_of_new(id: u64, settings: &str, members: &[(u64, NodeStatus)]) -> Vec<String> {
     let members = members.iter().map(|(id, status)| (*id, &*status.settings));

@@ -278,8 +278,6 @@ fn a_new_authority_and_a_new_node_reach_the_other_cluster_while_mail_flows() {
     let [bundle, machine] = ["node-4.tar", "machine"].map(|name| dir.join(name).display().to_string());
     assert!(holdfast(&["install", &bundle, "--dir", &machine]).status.success());
     std::fs::copy(dir.join("machine/pki/node-4.key"), dir.join("pki/node-4.key")).unwrap();
-    // The harness runs the other nodes without an at-rest key.
-    std::fs::remove_file(dir.join("pki/at-rest-node-4.key")).unwrap();
     fleet.nodes_mut("fra").start(4);
     wait_for("the new node", || fleet.nodes("fra").stderr(4).contains("waiting for `holdfast cluster add"));
     fleet.run("fra", made["commands"][0].as_str().unwrap().strip_prefix("holdfast ").unwrap());

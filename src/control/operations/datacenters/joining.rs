@@ -49,7 +49,7 @@ use super::facts::ClusterFacts;
 use super::upkeep::unknown;
 use crate::operations::context::{Operations, restoring};
 use crate::operations::error::OperationError::{self, Incomplete, Invalid, LevelTooLow, Refused};
-use crate::operations::node_file_facts::drift_between_clusters;
+use crate::operations::node_file_facts::{binding_for_new, drift_between_clusters};
 use crate::operations::node_status::NodeStatus;
 
 /// Silence after which a cluster of a new fleet is taken over without an operator.
@@ -290,7 +290,8 @@ impl Operations {
         force: bool,
     ) -> Result<(), OperationError> {
         let ours = (own.to_owned(), self.facts.get().settings.clone());
-        let drift = |theirs: &String| drift_between_clusters(&[ours.clone(), (name.into(), theirs.clone())]);
+        let drift =
+            |theirs: &String| drift_between_clusters(&[ours.clone(), (name.into(), binding_for_new(theirs))]);
         let differences = Vec::from_iter(BTreeSet::from_iter(candidate.settings.iter().flat_map(drift)));
         match (differences.is_empty(), force) {
             (true, _) => {}
