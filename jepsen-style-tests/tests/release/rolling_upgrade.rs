@@ -66,6 +66,14 @@ fn p1_p4_a_rolling_upgrade_loses_nothing_and_repeats_nothing() {
     }
     nodes.wait_level(level_of(&nodes, 3).unwrap());
     load.wait_accepted(100);
+    // The changelog's last step.
+    nodes.add_at_rest_keys();
+    (1..=3).for_each(|id| restart(&mut nodes, id));
+    wait_for("all data to be encrypted", || {
+        let status = nodes.wait_healthy();
+        status["nodes"].as_array().unwrap().iter().all(|node| node["at_rest"]["other_key_bytes"] == 0)
+    });
+    load.wait_accepted(100);
     assert_eq!(load.finish(|| nodes.wait_drained(), &customer).duplicated, []);
 }
 
