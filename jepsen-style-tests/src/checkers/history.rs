@@ -382,7 +382,13 @@ impl Taken {
 
 /// What stands behind the header that a relay adds: one `Received`, folded with tabs (RFC 5321 §4.4).
 fn behind_one_header(octets: &[u8]) -> Option<&[u8]> {
-    let mut rest = octets.strip_prefix(b"Received: from ")?;
+    // The sender checks put their field first.
+    let octets = behind_field(octets, b"Authentication-Results: ").unwrap_or(octets);
+    behind_field(octets, b"Received: from ")
+}
+
+fn behind_field<'a>(octets: &'a [u8], start: &[u8]) -> Option<&'a [u8]> {
+    let mut rest = octets.strip_prefix(start)?;
     loop {
         let end = rest.windows(2).position(|w| w == b"\r\n")?;
         rest = &rest[end + 2..];

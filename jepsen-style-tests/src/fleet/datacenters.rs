@@ -12,7 +12,7 @@ use crate::checkers::history::Sent;
 use crate::machines::hosts;
 use crate::panel::{PEOPLE, Panel, Surroundings};
 use crate::run::nemesis::DISK_MIB;
-use crate::run::nodes::{Nodes, QUIET_POSTMASTER, free_base_port};
+use crate::run::nodes::{Nodes, free_base_port, without_new_settings};
 use crate::run::sender::{Client, message};
 use crate::scratch::Scratch;
 use crate::tools::{PATIENCE, wait_for};
@@ -128,7 +128,7 @@ impl Fleet {
             let text =
                 self.setup.add_public(index as u64 + 1, id, self.network.node_file(base_port, id, text));
             // Another version may not know that setting.
-            let text = if self.setup.program.is_some() { text.replace(QUIET_POSTMASTER, "") } else { text };
+            let text = if self.setup.program.is_some() { without_new_settings(&text) } else { text };
             (self.setup.edit)(name, id, add_panel(id, text))
         });
         if let Some(program) = &self.setup.program {

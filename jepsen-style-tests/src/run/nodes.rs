@@ -22,6 +22,11 @@ pub const QUIET_POSTMASTER: &str = "postmaster_notice = \"1d\"\n";
 /// The line of `[smtp]` that spares the tests' mail the lookups and the field of the sender checks.
 pub const UNCHECKED_SENDERS: &str = "check_senders = false\n";
 
+/// Removes the harness's settings that 1.0.0 does not know.
+pub(crate) fn without_new_settings(text: &str) -> String {
+    text.replace(QUIET_POSTMASTER, "").replace(UNCHECKED_SENDERS, "")
+}
+
 /// The options of a route under which every 5xx reply bounces at once.
 pub const BOUNCING: [&str; 4] = ["--keep-rejected", "false", "--wait-if-refused", "false"];
 
@@ -115,9 +120,7 @@ impl Nodes {
     /// # Panics
     /// If `init` fails.
     pub fn prepare_by(program: &Path) -> Nodes {
-        Nodes::prepare_some(3, free_base_port(), program.into(), |_, text| {
-            text.replace(QUIET_POSTMASTER, "").replace(UNCHECKED_SENDERS, "")
-        })
+        Nodes::prepare_some(3, free_base_port(), program.into(), |_, text| without_new_settings(&text))
     }
 
     /// Files for three nodes from `init --domain` with further `words`. Each file ends with `more`.
