@@ -1,5 +1,6 @@
 //! One run: a cluster, senders, a nemesis, then all is mended, all is delivered, and the files are searched.
 
+mod binary;
 pub mod conditions;
 pub mod customer;
 pub(crate) mod damage;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+pub use super::binary::{binary, holdfast, older_binary};
 use crate::machines::cgroup::Group;
 use crate::machines::hosts::Hosts;
 use crate::scratch::Scratch;
@@ -35,42 +36,6 @@ const CUT_OFF_WAIT: Duration = Duration::from_secs(20);
 
 /// A node that is told to end does so within this time.
 pub const END_WITHIN: Duration = Duration::from_secs(40);
-
-/// The product's binary, built beside this test.
-///
-/// # Panics
-/// If it was not built.
-pub fn binary() -> PathBuf {
-    if let Some(path) = std::env::var_os("HOLDFAST_BINARY") {
-        return path.into();
-    }
-    let mut dir = std::env::current_exe().expect("a test knows where it stands");
-    while dir.pop() {
-        let candidate = dir.join("holdfast");
-        if candidate.is_file() {
-            return candidate;
-        }
-    }
-    panic!("target/*/holdfast is missing: run the tests of the whole workspace");
-}
-
-/// The program of the version from which upgrades are tested. Skips the test if it is missing.
-pub fn older_binary() -> Option<PathBuf> {
-    let built = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target/older/holdfast");
-    let path = std::env::var_os("HOLDFAST_OLDER_BINARY").map_or(built, PathBuf::from);
-    crate::tools::needed(
-        "the program that jepsen-style-tests/build-older builds",
-        path.is_file().then_some(path),
-    )
-}
-
-/// Runs the product's command line to its end.
-///
-/// # Panics
-/// If it cannot be started.
-pub fn holdfast(args: &[&str]) -> Output {
-    Command::new(binary()).args(args).stdin(Stdio::null()).output().expect("the binary runs")
-}
 
 /// A cluster and its files.
 pub struct Nodes {
